@@ -13,6 +13,7 @@ use appliance_cluster::data_dir::DataDir;
 use appliance_cluster::join::switch::{self, JoinSettings};
 use appliance_cluster::peers::own_addresses::OwnAddresses;
 use appliance_cluster::records::{MEMBERS, NETWORKS};
+use appliance_cluster::recovery::kept_members::KeepMembers;
 use appliance_cluster::recovery::{reseed, restore, snapshot_file};
 use appliance_dataplane::{Feature, kernel_features, probe};
 use appliance_host::sockets::tun::TunPorts;
@@ -31,6 +32,10 @@ pub(crate) const FUNCTIONS: Offline = Offline {
     plan: |change, logins| plan(change, logins).map_err(|error| error.to_string()),
     join: |_permit, data_dir, request| join(data_dir, request).map_err(|error| error.to_string()),
     inspect: |file| snapshot_file::describe(file).map_err(|error| error.to_string()),
+    kept_hosts: |arguments| {
+        let kept = restore::kept_members(&restore_options(arguments)).map_err(|error| error.to_string())?;
+        Ok(kept.map(|kept| kept.hosts))
+    },
     restore: |_permit, arguments| {
         restore_snapshot(&restore_options(arguments)).map_err(|error| error.to_string())
     },
@@ -79,10 +84,12 @@ fn store_of_snapshot(options: &restore::Options) -> Option<NewStore> {
     Some(NewStore::of(PolicyCopy::of_records(&name, records)))
 }
 
-fn restore_options(
-    RestoreArgs { file, data_dir, node_name, revision_jump }: RestoreArgs,
-) -> restore::Options {
-    restore::Options { file, data_dir, node_name, revision_jump }
+fn restore_options(arguments: RestoreArgs) -> restore::Options {
+    let RestoreArgs { file, data_dir, node_name, revision_jump, seal_key, leave_out } = arguments;
+    let keep_members =
+        seal_key.map(|seal_key| KeepMembers { seal_key, leave_out: leave_out.into_iter().collect() });
+
+    restore::Options { file, data_dir, node_name, revision_jump, keep_members }
 }
 
 /// Restores a snapshot, and adds a warning to the result if the node will keep its last rules instead.

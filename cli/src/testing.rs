@@ -18,6 +18,7 @@ const OFFLINE: Offline = Offline {
     network: || Ok(Default::default()),
     inspect: |_| Err(NO_FILES.to_owned()),
     plan: |_, _| Err(NO_FILES.to_owned()),
+    kept_hosts: |_| Err(NO_FILES.to_owned()),
     restore: |_, _| Err(NO_FILES.to_owned()),
     reseed: |_| Err(NO_FILES.to_owned()),
     join: |_, _, _| Err(NO_FILES.to_owned()),

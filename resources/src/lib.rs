@@ -94,8 +94,9 @@ pub use crate::kinds::nat_policy::NatPolicy;
 pub use crate::kinds::network_set::NetworkSet;
 pub use crate::kinds::node::{Node, NodeAddress, NodeBgp, NodeSpec, NodeStatus, OrchRef};
 pub use crate::kinds::node_report::{
-    DriftReport, EndpointReport, EndpointState, EnforcementState, KeptProtection, LostChanges, NodeReport,
-    NodeReportStatus, Refusal, SettingReport, StagedReport, TrialReport, TrialState, UncoveredInterface,
+    DriftReport, EndpointReport, EndpointState, EnforcementState, KeptProtection, LostChanges, LostRules,
+    NodeReport, NodeReportStatus, Refusal, SettingReport, StagedReport, TrialReport, TrialState,
+    UncoveredInterface,
 };
 pub use crate::kinds::policy_spec::{PolicySpec, PolicyType};
 pub use crate::kinds::policy_test::{OnFailure, PolicyTest, PolicyTestCase, PolicyTestEnd, PolicyTestSpec};

@@ -255,6 +255,12 @@ impl Node {
         assert!(ended.is_none(), "appliance run of {} ended with {ended:?}", self.name);
     }
 
+    /// Whether the node has no process. One that has ended by itself is forgotten, so that [`Node::spawn`] can start the next.
+    pub fn has_ended(&mut self) -> bool {
+        self.process.take_if(|process| process.try_wait().is_ok_and(|status| status.is_some()));
+        self.process.is_none()
+    }
+
     /// The process id of the running node.
     #[must_use]
     pub fn pid(&self) -> Option<u32> {

@@ -24,7 +24,7 @@ impl Tmpfs {
         Tmpfs(at)
     }
 
-    /// Mounts the file system again, with the option `ro` or `rw`.
+    /// Mounts the file system again, with an option such as `ro`, `rw` or `size=1g`.
     ///
     /// # Panics
     /// If a process writes to it.

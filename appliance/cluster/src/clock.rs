@@ -1,5 +1,6 @@
 //! What a node can know about wall clocks. A device without a battery starts in 1970, and any clock can be set wrong.
 
+use appliance_dataplane::test_clock;
 pub(crate) use appliance_resources::expiry::EARLIEST;
 use appliance_storage::{Reader, Revision};
 use time::OffsetDateTime;
@@ -25,7 +26,7 @@ pub(crate) fn agree(one: OffsetDateTime, other: OffsetDateTime) -> bool {
 /// The time for the expiry of credentials. An impossible clock would accept expired ones, so then the latest write counts.
 pub fn for_expiry(reader: &Reader, now: OffsetDateTime) -> OffsetDateTime {
     if now >= EARLIEST {
-        return now;
+        return now + test_clock::skipped("expiry");
     }
     let newest = (1..=reader.revision().0).rev().take(REVISIONS_READ);
     let authors = newest.filter_map(|revision| reader.author(Revision(revision)).ok()?);

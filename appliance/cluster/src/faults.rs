@@ -50,6 +50,16 @@ pub(crate) fn protocol(own: u32) -> u32 {
     own + u32::from(selected::is("newer-protocol")) - u32::from(selected::is("older-protocol"))
 }
 
+/// Whether the history guard overlooks that its host has joined again under another name.
+pub fn overlooks_new_name() -> bool {
+    selected::is("overlooked-name")
+}
+
+/// Whether a join ignores the option `--ssh-on` of its token.
+pub(crate) fn loses_ssh_on() -> bool {
+    selected::is("lost-ssh-on")
+}
+
 /// Whether this process acts as the next version, which supports one more feature level.
 pub(crate) fn newer_version() -> bool {
     selected::is("newer-version")

@@ -45,6 +45,7 @@ impl TestMember {
             data_dir: dir.path().to_owned(),
             node_name: Some("n1".to_owned()),
             revision_jump: 1_000_000,
+            keep_members: None,
         };
         restore::restore(&options).expect("the snapshot is restored");
         let identity = node_identity::load(dir.path()).expect("a readable file").expect("an identity");

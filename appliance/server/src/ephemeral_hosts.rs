@@ -1,13 +1,17 @@
 //! The leader removes each ephemeral host that has been silent for its time, so that its address loses the access of its labels.
+//!
+//! Nobody sees a plan of that removal, so it must open nothing. A host that a `deny` on another host needs stays, with an alarm.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use appliance_cluster::members::cluster_handle::ClusterHandle;
-use appliance_cluster::records::{self, MemberRecord, author, silent_hosts};
+use appliance_cluster::records::{self, MemberId, MemberRecord, author, silent_hosts};
 use appliance_consensus::{LeaderTask, Pace};
 use appliance_registry::error::ApiError;
 use appliance_registry::registry::Registry;
 use appliance_resources::Message;
+use appliance_resources::name_list::{NAMED_MAX, first_names};
 
 use crate::host_removal::{HostRemoval, Requester};
 
@@ -17,6 +21,9 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// A new leader removes nothing in so many passes, because a host that has returned meanwhile must first report to it.
 const PASSES_WAITED: u32 = 3;
 
+/// A host whose removal would open something is examined again after so many passes.
+const PASSES_KEPT: u32 = 12;
+
 /// The alarm about a host that cannot be removed.
 const ALARM: &str = "ephemeral hosts";
 
@@ -24,12 +31,14 @@ const ALARM: &str = "ephemeral hosts";
 pub async fn run(cluster: ClusterHandle, registry: Registry) {
     let raft = registry.raft().clone();
 
-    raft.repeat_as_leader(Expiry { cluster, registry }).await;
+    raft.repeat_as_leader(Expiry { cluster, registry, kept: BTreeMap::new() }).await;
 }
 
 struct Expiry {
     cluster: ClusterHandle,
     registry: Registry,
+    /// The hosts whose removal would open something, each with the passes until its next examination.
+    kept: BTreeMap<MemberId, u32>,
 }
 
 impl LeaderTask for Expiry {
@@ -72,19 +81,16 @@ impl Expiry {
         Ok(expired)
     }
 
-    async fn remove(&self, hosts: &[MemberRecord]) {
-        let Expiry { cluster, registry } = self;
+    async fn remove(&mut self, hosts: &[MemberRecord]) {
+        self.kept.retain(|_, passes| {
+            *passes -= 1;
+            *passes > 0
+        });
 
         let mut problem = None;
         for host in hosts {
-            let author = author::node(&cluster.node_name, "the ephemeral host has been silent for too long");
-            let removal = HostRemoval { cluster, registry, author: &author, requester: Requester::Leader };
-
-            match removal.purge(host).await {
-                Ok(_) => tracing::info!(
-                    "removed the ephemeral host {}, which has been silent for too long",
-                    host.name
-                ),
+            match self.remove_unless_denied(host).await {
+                Ok(()) => {}
                 Err(error) if error.is_temporary() => {
                     tracing::debug!("cannot remove {} yet: {error}", host.name)
                 }
@@ -94,6 +100,40 @@ impl Expiry {
                 }
             }
         }
-        cluster.alarms.set(ALARM, Vec::from_iter(problem));
+
+        let kept = Vec::from_iter(
+            hosts.iter().filter(|host| self.kept.contains_key(&host.id)).map(|host| host.name.as_str()),
+        );
+        self.cluster.alarms.set(ALARM, Vec::from_iter(problem.into_iter().chain(describe_kept(&kept))));
     }
+
+    async fn remove_unless_denied(&mut self, host: &MemberRecord) -> Result<(), ApiError> {
+        if self.kept.contains_key(&host.id) {
+            return Ok(());
+        }
+
+        let Expiry { cluster, registry, kept } = self;
+        let author = author::node(&cluster.node_name, "the ephemeral host has been silent for too long");
+        let removal = HostRemoval { cluster, registry, author: &author, requester: Requester::Leader };
+        if removal.may_open_others(host).await? {
+            kept.insert(host.id, PASSES_KEPT);
+            return Ok(());
+        }
+
+        removal.purge(host).await?;
+        tracing::info!("removed the ephemeral host {}, which has been silent for too long", host.name);
+        Ok(())
+    }
+}
+
+fn describe_kept(names: &[&str]) -> Option<Message> {
+    let listed = &names[..names.len().min(NAMED_MAX)];
+    let problem = format!(
+        "these ephemeral hosts have been silent for too long, but stay, because a `deny` on another host would no longer match their \
+         addresses: {}. To see what opens, and to remove them: ",
+        first_names(names, NAMED_MAX)
+    );
+
+    (!names.is_empty())
+        .then(|| Message::from(problem).ctl(format!("member remove {} --purge", listed.join(" "))))
 }

@@ -203,7 +203,7 @@ impl Harness {
     /// The same API, called with a certificate that expires at `ends`.
     pub fn with_expiry(&self, ends: OffsetDateTime) -> Harness {
         self.with_caller(Caller {
-            proof: Proof::Certificate { ends, anchor: Anchor::FIRST },
+            proof: Proof::Certificate { ends, anchor: Anchor::FIRST, role: None },
             ..self.caller.clone()
         })
     }

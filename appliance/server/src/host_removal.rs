@@ -3,10 +3,17 @@
 //! The host must stay closed. So the transaction that deletes its objects also marks its tombstone as purged, and a node that finds that
 //! mark keeps its last rules.
 
+use appliance_analysis::access::{AccessChange, ChangeScope};
+use appliance_analysis::evaluator::Changes;
+use appliance_analysis::tracer::KINDS;
+use appliance_cluster::join::replacement;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::members::membership::{self, MemberRef, MembershipError};
 use appliance_cluster::records::{self, MemberRecord, RemovedRecord, audit, record_store, silent_hosts};
+use appliance_protocol::queries::plan::AccessPlan;
 use appliance_registry::error::ApiError;
+use appliance_registry::expanded_change::States;
+use appliance_registry::parallel;
 use appliance_registry::registry::Registry;
 use appliance_registry::write::purge::Purge;
 use appliance_resources::{Message, ResourceKey};
@@ -33,6 +40,30 @@ impl HostRemoval<'_> {
     /// Returns the objects that [`HostRemoval::purge`] would delete.
     pub(crate) async fn preview(&self, host: &MemberRecord) -> Result<Vec<ResourceKey>, ApiError> {
         self.write(host, &|| Ok(Transaction::default()), true).await
+    }
+
+    /// Whether [`HostRemoval::purge`] may open a port of another host, because a `deny` there would no longer match this one.
+    pub(crate) async fn may_open_others(&self, host: &MemberRecord) -> Result<bool, ApiError> {
+        let stored = self.registry.policy().await?;
+        let deleted =
+            self.registry.objects_of_host(&host.name)?.into_iter().filter(|key| KINDS.contains(&key.kind));
+        let change = self.registry.expand(deleted.map(|key| (key, None)).collect())?;
+
+        let members = self.cluster.records.members_local()?.into_iter();
+        let others = members.map(|member| member.name).filter(|name| *name != host.name).collect();
+        let scope = ChangeScope { hosts: Some(others), ..ChangeScope::default() };
+
+        let calculation = parallel::calculate(move |may_continue| {
+            let States { before, after } = change.states_with(&stored.tracer, Changes::new());
+            let plan = AccessPlan {
+                change: AccessChange::new(&before, &after, &scope, may_continue),
+                ..AccessPlan::default()
+            };
+
+            let mut rows = plan.change.groups.iter().flat_map(|group| &group.rows);
+            rows.any(|row| !row.gained.is_nobody()) || !plan.has_all_rows()
+        });
+        Ok(calculation.await?)
     }
 
     /// Returns the deleted objects.
@@ -83,6 +114,7 @@ impl HostRemoval<'_> {
         let (mut compare, mut then) =
             membership::deletion(self.cluster, &member, &RemovedRecord { purged: true, ..tombstone })?;
         compare.push(record.unchanged());
+        then.push(replacement::withdrawal(&host.name));
         then.push(audit::entry(format!("removed {member}, with its protection and its own rules"))?);
 
         if self.requester == Requester::Leader {
@@ -111,6 +143,6 @@ impl HostRemoval<'_> {
         let mark = record_store::put(tombstone.key, &RemovedRecord { purged: true, ..tombstone.value })?;
         let action =
             format!("deleted the protection and the own rules of the removed {}", MemberRef::from(host));
-        Ok((compare, vec![mark, audit::entry(action)?]))
+        Ok((compare, vec![mark, replacement::withdrawal(&host.name), audit::entry(action)?]))
     }
 }

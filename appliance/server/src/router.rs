@@ -106,7 +106,9 @@ impl Api {
         let has_token =
             matches!(target, Ok(Target::Cluster(ClusterTarget::Join | ClusterTarget::JoinPreview)));
         if call.caller.identity == Identity::Anonymous && !has_token {
-            return Err(Status::unauthorized().into());
+            let is_status = matches!(target, Ok(Target::Cluster(ClusterTarget::Status)));
+            let refusal = if is_status { admin::status::refuse_returning_host(self, call)? } else { None };
+            return Err(refusal.unwrap_or_else(|| Status::unauthorized().into()));
         }
         call.refuse_impersonation()?;
         match target.map_err(|error| ApiError::from(*error))? {

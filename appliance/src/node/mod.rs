@@ -10,7 +10,7 @@ mod default_objects;
 mod listeners;
 pub(crate) mod logging;
 mod queued_bans;
-mod refused_joins;
+pub(crate) mod refused_joins;
 pub(crate) mod running_node;
 pub(crate) mod signals;
 pub(crate) mod start_mode;

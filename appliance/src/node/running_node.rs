@@ -9,7 +9,7 @@ use appliance_cluster::data_dir::DataDir;
 use appliance_cluster::data_dir::node_identity::{self, NodeIdentity};
 use appliance_cluster::join::switch::JoinSettings;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
-use appliance_cluster::recovery::{lost_identity, reseed};
+use appliance_cluster::recovery::{lost_identity, readmission, reseed};
 use appliance_cluster::running::member::Member;
 use appliance_cluster::tasks::{TaskFailure, Tasks};
 use appliance_consensus::StopReason;
@@ -65,7 +65,7 @@ impl RunningNode {
             }
             reason = self.member.raft.stopped() => self.raft_stopped(reason),
             error = self.enforcer.ended() => self.enforcer_ended(error).await,
-            () = self.member.removed() => self.removed(),
+            was_away = readmission::was_away_at(self.member.removed(), &self.member.raft) => self.removed(was_away),
             reason = self.cluster.restart.requested() => Ok(restart(reason)),
             failure = self.tasks.failed() => self.task_failed(failure).await,
             failure = self.servers.listeners.failed() => self.task_failed(failure).await,
@@ -120,10 +120,13 @@ impl RunningNode {
         }
     }
 
-    fn removed(&self) -> Result<Ending, BoxError> {
+    fn removed(&self, was_away: bool) -> Result<Ending, BoxError> {
         tracing::warn!(
             "the cluster has removed this member; the node restarts, and keeps enforcing its last rules"
         );
+        if was_away {
+            readmission::note_removal(self.data_dir.path(), self.identity.member_id)?;
+        }
         node_identity::save(self.data_dir.path(), &self.identity.clone().into_removed())?;
         Ok(Ending::Restart)
     }

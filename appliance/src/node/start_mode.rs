@@ -161,7 +161,7 @@ impl StartMode {
                 join(joiner, &Entry::new(&target, config.proxy.as_ref()), config.token.as_ref()).await?
             }
         };
-        match reseed::requested(data_dir).filter(|_| !identity.removed) {
+        match reseed::requested(data_dir) {
             Some(reason) => Ok(reseed::reseed(joiner, &identity, &reason).await?),
             None => Ok(identity),
         }

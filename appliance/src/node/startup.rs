@@ -274,6 +274,9 @@ fn mark_unused_cluster(config: &Config, data_dir: &DataDir) {
 
 /// Returns the error when the node may exit with it.
 async fn after_pause(config: &Config, error: StartModeError) -> BoxError {
+    if error.is_refused_join() || matches!(error, StartModeError::Join(_)) {
+        refused_joins::leave_reason(config, &error.to_string());
+    }
     if error.is_refused_join() {
         refused_joins::pause(config, &error.to_string()).await;
     }

@@ -13,7 +13,9 @@ use appliance_cluster::data_dir::node_identity::NodeIdentity;
 use appliance_cluster::join::search;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::members::lost_nodes;
-use appliance_cluster::recovery::{lost_data, lost_identity, periodic_snapshots, replaced_host, successor};
+use appliance_cluster::recovery::{
+    lost_data, lost_identity, periodic_snapshots, readmission, replaced_host, successor,
+};
 use appliance_cluster::tasks::{Lifetime, Tasks};
 use appliance_dataplane::saved_ruleset::BootFolders;
 use appliance_registry::history::compaction;
@@ -49,10 +51,15 @@ pub(super) fn of_store(
     }
 }
 
-/// Starts the tasks that notice when the identity of this node is deleted, or taken by a copy.
+/// Starts the tasks that notice when the identity of this node is deleted, removed, or taken by a copy.
 pub(super) fn of_identity(tasks: &mut Tasks, cluster: &ClusterHandle, identity: &NodeIdentity) {
     tasks.spawn("lost identity", lost_identity::run(cluster.clone(), identity.clone()));
     if identity.removed {
+        tasks.spawn_with(
+            "readmission",
+            Lifetime::Finite,
+            readmission::run(cluster.clone(), identity.clone()),
+        );
         tasks.spawn_with(
             "replaced host",
             Lifetime::Finite,

@@ -4,13 +4,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use appliance_cluster::data_dir::files::cannot;
-use appliance_cluster::data_dir::{DataDir, DataDirError, layout, node_identity};
+use appliance_cluster::data_dir::{DataDir, DataDirError, consent, layout, node_identity};
 use appliance_cluster::peers::peers_file;
-use appliance_dataplane::TABLE;
+use appliance_dataplane::{TABLE, filtered_endpoints};
 use appliance_resources::Message;
 
 use super::system;
 use crate::config::sources;
+use crate::node::refused_joins;
 use crate::terminal::{CommandError, ask, check_root, print, warn};
 
 /// The folder from which the boot unit loads the ruleset if the data directory has none.
@@ -21,16 +22,23 @@ const NAT_ENDS: &str = "the port forwards and the masquerading of this host end,
 const NAT_ENDS_AT_BOOT: &str = "the port forwards and the masquerading of this host end at the next boot, unless net.ipv4.ip_forward \
     is set, or a node runs here and keeps these rules, as it does while it waits to join a cluster";
 
+const IMAGE_IS_READY: &str = "The data of the node is deleted. This host, and each copy of its disk, keeps its last rules until it has \
+    joined a cluster that protects it. Write the settings join and token, and do not start the node again before you copy the disk.";
+
 /// The arguments of `reset`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    # Before a disk image is made, or to leave a cluster that is lost\n  appliance reset\n\n  \
+    # To leave a cluster that is lost\n  appliance reset\n\n  \
+    # Before a disk image is made from a protected host\n  appliance reset --for-image\n\n  \
     # Start again as after the installation\n  appliance reset --open --yes && systemctl start appliance\n\n\
     It stops the service, and does not start it again. It does not tell the cluster: use `appliance leave` first.")]
 pub(crate) struct ResetArgs {
     /// Also delete the last policy, so that this host accepts all traffic
     #[arg(long)]
     open: bool,
+    /// Keep the last policy only until a cluster protects this host, so that a device is closed from its first boot
+    #[arg(long, conflicts_with = "open")]
+    for_image: bool,
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
@@ -47,6 +55,10 @@ pub(crate) fn run(args: ResetArgs) -> Result<(), CommandError> {
         return Err(
             format!("no node has used {}; name its data directory with --data-dir", path.display()).into()
         );
+    }
+    if args.for_image && !is_protected(&config.nft)? {
+        let problem = "nothing was changed: this host is not protected, so the devices would be open until they join. First run: ";
+        return Err(Message::from(problem).ctl("protect").to_string().into());
     }
     if has_nat(&config.nft) {
         warn(if args.open { NAT_ENDS } else { NAT_ENDS_AT_BOOT });
@@ -66,6 +78,10 @@ pub(crate) fn run(args: ResetArgs) -> Result<(), CommandError> {
         error => error.to_string(),
     })?;
     data_dir.reset()?;
+    refused_joins::clear(&config);
+    if args.for_image {
+        consent::give_for_image(data_dir.path())?;
+    }
     if args.open {
         let mut folders = vec![data_dir.join(layout::DATAPLANE)];
         if is_used_by_service(path) {
@@ -81,8 +97,14 @@ pub(crate) fn run(args: ResetArgs) -> Result<(), CommandError> {
         system::run(&config.nft, &[&format!("add table inet {TABLE}; delete table inet {TABLE}")])?;
     }
     remove_rules_in_iptables();
-    print(describe_result(args.open));
+    print(if args.for_image { IMAGE_IS_READY.into() } else { describe_result(args.open) });
     Ok(())
+}
+
+fn is_protected(nft: &Path) -> Result<bool, CommandError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+
+    Ok(!runtime.block_on(filtered_endpoints::closed_in_kernel(nft, TABLE))?.is_empty())
 }
 
 /// Whether our table in the kernel has a chain for NAT.

@@ -287,12 +287,13 @@ pub(crate) enum Member {
         The removal fails if the remaining reachable voters are no quorum. If the other members are lost permanently, use\n\
         `appliance recover`.")]
     Remove(MemberRemove),
-    /// Give the name of a member to a host that cannot join with it, such as a reflashed device
+    /// Admit a host that cannot join by itself, such as a reflashed or a removed device
     #[command(after_help = "Examples:\n  \
         appliance cluster check    # prints this command for each such host\n  \
         appliance member replace shop-17 --with 4f1c09a2be77d0135c8e\n\n\
-        The old member is removed, and only the host with this fingerprint can join with the name. It gets the labels and the\n\
-        rules of the name. The command fails while the old member is connected.")]
+        The old member is removed, and for 24 hours only the host with this fingerprint can join with the name. It gets the\n\
+        labels, the protection and the rules of the name, whatever its token says. The command fails while the old member is\n\
+        connected.")]
     Replace {
         /// The node name
         #[arg(value_name = "NAME")]
@@ -363,7 +364,8 @@ pub(crate) enum Snapshot {
         appliance snapshot save - | ssh backup 'cat > appliance.snapshot'\n\n\
         The file appears only after the whole snapshot is verified. An existing file is replaced only with --force. The\n\
         snapshot contains all policy and the encrypted keys of the cluster, so keep it private. Verify a piped snapshot at\n\
-        its destination with `snapshot status`.")]
+        its destination with `snapshot status`. A complete backup also has a copy of the file pki/seal.key in the data\n\
+        directory of a host that votes, with which `snapshot restore --keep-members` lets the other hosts return.")]
     Save(SnapshotSave),
     /// Verify a snapshot file and show its contents; needs no node
     #[command(after_help = "Examples:\n  appliance snapshot status /backup/appliance.snapshot")]
@@ -372,10 +374,12 @@ pub(crate) enum Snapshot {
     #[command(after_help = "Examples:\n  \
         systemctl stop appliance\n  \
         appliance snapshot restore /backup/appliance.snapshot --data-dir /var/lib/appliance\n  \
-        systemctl start appliance\n\n\
-        Restore on one host; the others join it with `token create`. Revisions continue above all earlier revisions, so\n\
-        that clients notice the restore. Old data in the directory is moved aside. The certificate authority is kept\n\
-        only if the directory contains the file pki/seal.key of the old cluster.\n\
+        systemctl start appliance\n\n  \
+        # The same, but the other hosts return by themselves\n  \
+        appliance snapshot restore /backup/appliance.snapshot --data-dir /var/lib/appliance --keep-members /backup/seal.key\n\n\
+        Restore on one host. Without --keep-members, the others join it with `token create`, and the certificate authority\n\
+        is kept only if the directory contains the file pki/seal.key of the old cluster. Revisions continue above all\n\
+        earlier revisions, so that clients notice the restore. Old data in the directory is moved aside.\n\
         Create tokens and kubeconfigs again, because the snapshot does not know which were revoked later.")]
     Restore(SnapshotRestore),
 }
@@ -417,6 +421,12 @@ pub(crate) struct SnapshotRestore {
     /// name]
     #[arg(long, value_name = "NAME")]
     pub(crate) node_name: Option<String>,
+    /// Let the hosts in the snapshot join by themselves. Needs a copy of the old server's pki/seal.key, and its address
+    #[arg(long, value_name = "SEAL_KEY_FILE")]
+    pub(crate) keep_members: Option<PathBuf>,
+    /// With --keep-members: the hosts that may not join, because they were stolen or removed after the snapshot
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',', requires = "keep_members")]
+    pub(crate) leave_out: Vec<String>,
     /// Number of revisions to skip after the highest known one; must be higher than the number of writes since the
     /// snapshot
     #[arg(long, value_name = "N", default_value_t = REVISION_JUMP)]

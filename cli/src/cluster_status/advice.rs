@@ -25,11 +25,13 @@ pub(crate) fn advice_for_check(
 ) -> Vec<Message> {
     let mut advice = Vec::new();
     if status.is_removed() {
+        let is_restricted = status.member(&status.node).is_some_and(|own| own.restricted);
+        let flags = format!(" --restricted --node-name {}", status.answering_name());
         return vec![
             Message::from(status.answering_name())
                 .then(" was removed from the cluster, so it does not know the current status; ")
                 .then("ask another member. To join again, run ")
-                .mention("token create")
+                .mention(format!("token create{}", if is_restricted { &flags } else { "" }))
                 .then(" on a member, and ")
                 .mention("join HOST:6443")
                 .then(" on this host."),

@@ -5,7 +5,7 @@ use std::fmt;
 use std::ops::Deref;
 
 use appliance_protocol::OpenEnum;
-use appliance_protocol::status::MemberStatus;
+use appliance_protocol::status::{ClusterStatus, MemberStatus};
 use appliance_resources::protection::endpoint_key;
 use appliance_resources::{
     EndpointReport, EndpointState, EnforcementState, Kind, Message, NodeReportStatus, ResourceKey,
@@ -129,7 +129,7 @@ impl fmt::Display for NotEnforced {
 const NODES_MAX: usize = 3;
 
 /// One line for each object and reason, with the nodes.
-pub(crate) fn lines(found: &[NotEnforced]) -> Vec<Message> {
+pub(crate) fn lines(found: &[NotEnforced], status: &ClusterStatus) -> Vec<Message> {
     let mut groups: BTreeMap<(&str, &str), Vec<&NotEnforced>> = BTreeMap::new();
     for one in found {
         groups.entry((&one.object, &one.reason)).or_default().push(one);
@@ -143,8 +143,11 @@ pub(crate) fn lines(found: &[NotEnforced]) -> Vec<Message> {
             return line.into();
         }
 
+        let is_restricted = status.removed_restricted.contains(node)
+            || status.not_returned.iter().any(|host| host.name == *node && host.restricted);
+        let flag = if is_restricted { " --restricted" } else { "" };
         let remedy = format!(
-            "To let it join: `appliance token create --node-name {node}`, with --restricted if the host was restricted. \
+            "To let it join: `appliance token create --node-name {node}{flag}`. \
              Only if it will never return: `appliance member remove {node} --purge`"
         );
         let problem = format!(
@@ -209,7 +212,7 @@ pub(crate) fn uncovered(report: &Report) -> Option<String> {
         .then(|| format!("{} accepts all traffic on {open}: no endpoint applies there", report.node))
 }
 
-pub(super) fn node_of(endpoint: &Value) -> &str {
+pub(crate) fn node_of(endpoint: &Value) -> &str {
     endpoint["spec"]["node"].as_str().unwrap_or_default()
 }
 
@@ -252,8 +255,11 @@ mod tests {
             reason: "odd".to_string(),
         };
         let refused: Vec<NotEnforced> = (1..=5).map(refused).collect();
-        assert_eq!(lines(&refused), [Message::from("Tier(t) on n1, n2, n3 and 2 more: odd")]);
-        assert_eq!(lines(&refused[..1]), [Message::from("Tier(t) on n1: odd")]);
+        assert_eq!(
+            lines(&refused, &ClusterStatus::default()),
+            [Message::from("Tier(t) on n1, n2, n3 and 2 more: odd")]
+        );
+        assert_eq!(lines(&refused[..1], &ClusterStatus::default()), [Message::from("Tier(t) on n1: odd")]);
     }
 
     #[test]

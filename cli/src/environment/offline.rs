@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use appliance_host::sockets::connections::TcpConnection;
 use appliance_protocol::admin_plan::AdminPlan;
 use appliance_protocol::members::Switch;
-use appliance_protocol::snapshot::{Restored, SnapshotSummary};
+use appliance_protocol::snapshot::{KeptHost, Restored, SnapshotSummary};
 use appliance_resources::Message;
 use appliance_resources::network::HostNetwork;
 
@@ -26,6 +26,8 @@ pub struct Offline {
     pub inspect: fn(&Path) -> Result<SnapshotSummary, String>,
     /// Compares the last rules of this host with those after a join or a restore. It must be called outside of a runtime.
     pub plan: fn(StoppedChange, Logins) -> Result<AdminPlan, String>,
+    /// Checks the arguments of a restore that keeps the members, and lists the hosts that it would admit. `None` for another restore.
+    pub kept_hosts: fn(RestoreArgs) -> Result<Option<Vec<KeptHost>>, String>,
     /// Creates a data directory from a snapshot.
     pub restore: fn(&dyn Permit, RestoreArgs) -> Result<Restoration, String>,
     /// Writes a reseed request into the data directory of a stopped node. Returns the message for the operator.
@@ -74,6 +76,10 @@ pub struct RestoreArgs {
     pub node_name: Option<String>,
     /// How many revisions are skipped after the highest known one.
     pub revision_jump: u64,
+    /// The file with the seal key, if the members are kept.
+    pub seal_key: Option<PathBuf>,
+    /// The members that are not kept.
+    pub leave_out: Vec<String>,
 }
 
 /// A kernel module that the rules use.

@@ -9,9 +9,11 @@ pub(crate) mod origin;
 pub(crate) mod plain_refusal;
 pub(crate) mod refusal;
 
-use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
 
+use appliance_protocol::path::JOIN_ERROR_FILE;
+use appliance_resources::text::printable;
 use appliance_resources::{
     Failure, FailureCause, InvalidField, Kind, Message, Reason, ResourceKey, Status, StatusDetails,
 };
@@ -21,14 +23,20 @@ use serde_json::Value;
 use crate::error::refusal::Refusal;
 use crate::object;
 
+/// A node whose join has failed ends, and leaves the reason beside its socket.
+fn why_missing(socket: &Path) -> String {
+    match fs::read_to_string(socket.with_file_name(JOIN_ERROR_FILE)) {
+        Ok(reason) => format!(", because the node could not join its cluster: {}", printable(&reason)),
+        Err(_) => ": is the node running? Start it with `appliance run` or `systemctl start appliance`, or choose another node with \
+                   --socket, --kubeconfig or --server"
+            .to_owned(),
+    }
+}
+
 /// Why a request has no result.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ClientError {
-    #[error(
-        "no appliance listens on {}: is the node running? Start it with `appliance run` or `systemctl start \
-         appliance`, or choose another node with --socket, --kubeconfig or --server",
-        .0.display()
-    )]
+    #[error("no appliance listens on {}{}", .0.display(), why_missing(.0))]
     SocketMissing(PathBuf),
     #[error("permission denied on {}: only root can use the socket; use sudo, or a kubeconfig with --kubeconfig", .0.display())]
     SocketDenied(PathBuf),

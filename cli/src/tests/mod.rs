@@ -144,6 +144,7 @@ const OFFLINE: crate::Offline = crate::Offline {
         }
         false => Err(format!("{}: its hash does not match", file.display())),
     },
+    kept_hosts: |_| Ok(None),
     restore: |_, args| {
         let node = args.node_name.unwrap_or_default();
         Ok((Restored { node, revision: 42 + args.revision_jump, ..Restored::default() }, None))

@@ -1,9 +1,10 @@
 //! `snapshot`: a saved file, what it contains, and what to do after a restore.
 
 use appliance_planner::text::quoted;
-use appliance_protocol::snapshot::{Restored, SnapshotSummary};
+use appliance_protocol::snapshot::{KeptHost, Restored, SnapshotSummary};
 use appliance_resources::Message;
 use appliance_resources::name_list::first_names;
+use appliance_resources::text::printable;
 
 use super::page::{INDENT, Page, Span};
 use super::screen::{Mark, Screen, Tone};
@@ -12,11 +13,16 @@ use super::words::number;
 /// Further hosts are only counted.
 const HOSTS_MAX: usize = 20;
 
+/// What a backup needs besides the snapshot.
+pub(crate) const SECOND_FILE: &str = "A complete backup also needs the file pki/seal.key from the data directory of a host that votes. \
+    With it, the other hosts return after a restore without a command on any of them. Keep it in another place.";
+
 pub(crate) fn saved(screen: Screen, file: &str, bytes: u64) -> Page {
     let mut page = headed(screen, &format!("Saved and verified {file} ({})", size(bytes)));
 
     let text = "It contains all rules and the encrypted keys of the cluster, so keep it private, and on another machine.";
     page.message(INDENT, text, Tone::Faint);
+    page.message(INDENT, SECOND_FILE, Tone::Faint);
     page
 }
 
@@ -35,10 +41,24 @@ pub(crate) fn contents(screen: Screen, snapshot: &SnapshotSummary) -> Page {
     page
 }
 
+/// The list of all hosts that a restore would admit. None is left out, because the operator must find the stolen ones.
+pub(crate) fn kept_hosts(hosts: &[KeptHost]) -> String {
+    if hosts.is_empty() {
+        return "The restored cluster will admit no other host by itself.\n".to_owned();
+    }
+
+    let line = |host: &KeptHost| {
+        let rights = if host.restricted { "restricted" } else { "can administer the cluster" };
+        format!("  {} ({rights})\n", printable(&host.name))
+    };
+    format!("The restored cluster will admit these hosts:\n{}", String::from_iter(hosts.iter().map(line)))
+}
+
 pub(crate) fn restored(screen: Screen, restored: &Restored) -> Page {
     let Restored { node, authority, tokens, data_dir, quarantine, .. } = restored;
+    let others = if restored.kept_hosts.is_some() { "first" } else { "only" };
     let mut page =
-        headed(screen, &format!("Restored the cluster in {data_dir}, with {node} as its only host"));
+        headed(screen, &format!("Restored the cluster in {data_dir}, with {node} as its {others} host"));
 
     let authority = match restored.has_new_authority {
         true => "new, so old credentials for remote access (kubeconfigs) no longer work",
@@ -50,28 +70,39 @@ pub(crate) fn restored(screen: Screen, restored: &Restored) -> Page {
         ("Earlier data moved to", quarantine.clone().unwrap_or_default()),
     ]);
 
-    let steps = [
-        Message::from(format!(
-            "1. Start the node of this host, with the data directory {}: ",
-            quoted(data_dir)
-        ))
-        .shell("systemctl start appliance"),
-        Message::from(
-            "2. Create a token for each other host, with --restricted if that host was restricted: ",
-        )
-        .ctl("token create --node-name NAME"),
-        Message::from(
-            "3. On a new or reinstalled host, run the `join` command from step 2. On a host that still has its old installation, run `appliance reset`, then the `join` command, and then `systemctl start appliance`.",
-        ),
-        Message::from("4. Remove each host that will not return: ").ctl("member remove NAME --purge"),
-        Message::from("5. Repeat the changes that you made after the backup. Wait a minute, and then see what is left to do: ")
-            .ctl("cluster check"),
-    ];
+    let start =
+        Message::from(format!("Start the node of this host, with the data directory {}: ", quoted(data_dir)))
+            .shell("systemctl start appliance");
+    let others = if restored.kept_hosts.is_some() { steps_with_kept_members() } else { steps_with_tokens() };
+
     page.separate();
-    for step in steps {
-        page.message(INDENT, step, Tone::Plain);
+    for (number, step) in (1..).zip([start].into_iter().chain(others)) {
+        page.message(INDENT, Message::from(format!("{number}. ")).then(step), Tone::Plain);
     }
     page
+}
+
+fn steps_with_tokens() -> Vec<Message> {
+    vec![
+        Message::from("Create a token for each other host, with --restricted if that host was restricted: ")
+            .ctl("token create --node-name NAME"),
+        Message::from(
+            "On a new or reinstalled host, run the `join` command from step 2. On a host that still has its old installation, run `appliance reset`, then the `join` command, and then `systemctl start appliance`.",
+        ),
+        Message::from("Remove each host that will not return: ").ctl("member remove NAME --purge"),
+        Message::from("Repeat the changes that you made after the backup. Wait a minute, and then see what is left to do: ")
+            .ctl("cluster check"),
+    ]
+}
+
+fn steps_with_kept_members() -> Vec<Message> {
+    vec![
+        Message::from(
+            "The other hosts look for the cluster at its old address, so this machine must have it. Wait a minute for them.",
+        ),
+        Message::from("Repeat the changes that you made after the backup, and see what is left to do: ")
+            .ctl("cluster check"),
+    ]
 }
 
 fn headed(screen: Screen, headline: &str) -> Page {

@@ -50,12 +50,18 @@ pub struct ResumePreview {
     pub opens: BTreeMap<String, String>,
     /// Whether the node knows [`Resume::only`]. Version 0.6.0 refuses it.
     pub can_select: bool,
+    /// Whether a host that follows the cluster has lost rules. The command ends that report too.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_lost_rules: bool,
+    /// The hosts that may still return after a restore, and then need the command again.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub awaited: Vec<String>,
 }
 
 impl ResumePreview {
     /// A response for clients of all versions.
     pub fn new(hosts: &[&str], opens: BTreeMap<String, String>) -> ResumePreview {
-        ResumePreview { hosts: hosts.join("\n"), opens, can_select: true }
+        ResumePreview { hosts: hosts.join("\n"), opens, can_select: true, ..ResumePreview::default() }
     }
 
     /// The names of the hosts that keep their last rules.

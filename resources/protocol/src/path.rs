@@ -1,5 +1,8 @@
 //! The paths of the admin API.
 
+/// The name of a file beside the socket. A node that could not join its cluster leaves the reason there, because it cannot respond.
+pub const JOIN_ERROR_FILE: &str = "join-error";
+
 /// `GET`: the cluster as one member sees it.
 pub const STATUS: &str = "/cluster/status";
 /// `GET`: what each node has reported last, for other nodes.

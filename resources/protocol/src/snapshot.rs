@@ -39,7 +39,7 @@ pub struct SnapshotFile {
 }
 
 /// The new cluster of one member that a restore or a recovery has made.
-#[derive(Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Restored {
     /// The new cluster id.
@@ -63,4 +63,16 @@ pub struct Restored {
     pub data_dir: String,
     /// Where the earlier data is, if there was any.
     pub quarantine: Option<String>,
+    /// With `--keep-members`: the hosts that may join by themselves.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kept_hosts: Option<Vec<KeptHost>>,
+}
+
+/// A host in a snapshot that may join the restored cluster by itself.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct KeptHost {
+    /// Its node name.
+    pub name: String,
+    /// Whether it is restricted.
+    pub restricted: bool,
 }

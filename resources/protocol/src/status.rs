@@ -44,6 +44,12 @@ pub struct ClusterStatus {
     /// The members of the cluster before a recovery that have not joined again.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub not_returned: Vec<AbsentHost>,
+    /// Whether these hosts may join by themselves, because a restore has kept the members.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_members: bool,
+    /// The removed hosts whose protection is still stored, and which were restricted.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub removed_restricted: Vec<String>,
     /// A site that has so many voters that the hosts at other sites would have no quorum without it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quorum_site: Option<String>,

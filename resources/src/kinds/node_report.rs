@@ -101,6 +101,19 @@ object! {
         "trial" => trial: Option<TrialReport>,
         /// Present while the host keeps its last rules, because the cluster lacks changes that it has enforced, and would open it or close SSH.
         "lostChanges" => lost_changes: Option<Box<LostChanges>>,
+        /// Present while the host follows a cluster that has lost changes, and denies connections that its earlier rules allowed.
+        "lostRules" => lost_rules: Option<Box<LostRules>>,
+    }
+
+    /// What a host has lost with the changes of its cluster. It is reported until the rules are back, or until the command cluster resume.
+    #[derive(Eq)]
+    pub struct LostRules {
+        /// The time of the last change that the host had enforced, in milliseconds since 1970.
+        "lastChange" => last_change: u64,
+        /// What the earlier rules allowed.
+        "allowed" => allowed: String,
+        /// The first of the rules that the cluster lacks.
+        "rules" => rules: String,
     }
 
     /// What a host reports while it keeps its last rules, for example after a restore or a join.

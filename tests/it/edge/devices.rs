@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use appliance_tests::cluster::{Cluster, Options, name};
+use appliance_tests::ctl::{CommandOutput, run};
 use appliance_tests::eventually::eventually;
 use appliance_tests::packets;
+use appliance_tests::prerequisites::appliance;
 use appliance_tests::rng::seed;
 use serde_json::Value;
 
@@ -66,6 +68,34 @@ pub(super) fn skip_days(cluster: &Cluster, days: u64) {
 
 pub(super) fn reaches(cluster: &Cluster, from: usize, to: usize, port: u16) -> bool {
     packets::tcp(&cluster.hosts[from].namespace, cluster.hosts[to].ipv4.into(), port)
+}
+
+/// Waits until `cluster check` reports a problem with this text, and returns its whole output.
+pub(super) fn wait_problem(cluster: &Cluster, text: &str) -> String {
+    cluster
+        .eventually(
+            text,
+            || ctl(&cluster.nodes[0], "cluster check"),
+            |check| check.code == 1 && check.out.contains(text),
+        )
+        .out
+}
+
+pub(super) fn wait_healthy(cluster: &Cluster) {
+    let _ = cluster.eventually(
+        "a healthy cluster",
+        || ctl(&cluster.nodes[0], "cluster check"),
+        |check| check.code == 0,
+    );
+}
+
+/// Runs `appliance reset` for the stopped node of a host.
+pub(super) fn reset(cluster: &Cluster, number: usize, flags: &[&str]) -> CommandOutput {
+    let node = &cluster.nodes[number];
+    let mut command = cluster.hosts[number].namespace.command(&appliance().display().to_string());
+    command.args(["reset", "--yes", "--data-dir"]).arg(node.data_dir()).args(flags);
+
+    run(command.env("APPLIANCE_RUN_DIR", node.run_dir()), "")
 }
 
 /// The command with which `cluster check` lets the host with this name replace the old member, without `appliance ctl`.

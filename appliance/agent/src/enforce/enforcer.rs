@@ -27,7 +27,7 @@ use appliance_dataplane::{
 };
 use appliance_registry::registry::Registry;
 use appliance_resources::packet::always_open::AlwaysOpen;
-use appliance_resources::{EnforcementState, NodeReportStatus};
+use appliance_resources::{EnforcementState, LostRules, NodeReportStatus};
 use appliance_storage::Fatal;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinError, JoinHandle};
@@ -36,6 +36,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::connections::local::LocalConnections;
 use crate::enforce::guard_files::GuardFiles;
 use crate::enforce::history_guard::{HistoryGuard, OwnMember};
+use crate::enforce::lost_rules::{LossReporter, LostPolicies};
 use crate::enforce::status_writer::StatusWriter;
 use crate::enforce::syncer::Syncer;
 use crate::enforce::translator::Refusals;
@@ -258,6 +259,8 @@ impl Enforcer {
         let (report_sender, report) = watch::channel(NodeReportStatus::default());
         let (refusals_sender, refusals) = watch::channel(Refusals::new());
         let (packet_sender, first_packets) = mpsc::channel(traffic::FIRST_PACKETS_MAX);
+        let lost = LostPolicies::new(context.data_dir.path());
+        let lost_rules = start_loss_reporter(context, registry, lost.clone(), tasks);
         let (enforcement, traffic) = if context.settings.enforce {
             let local = LocalConnections {
                 registry: registry.clone(),
@@ -276,8 +279,8 @@ impl Enforcer {
                 context.kernel.samples,
             );
             let queries = traffic.drop_queries();
-            let enforcement =
-                start_tasks(context, registry, report_sender, refusals_sender, names, packet_sender, queries);
+            let reports = Reports { status: report_sender, refusals: refusals_sender, lost };
+            let enforcement = start_tasks(context, registry, reports, names, packet_sender, queries);
             (enforcement, traffic)
         } else {
             report_sender.send_replace(switched_off());
@@ -293,6 +296,7 @@ impl Enforcer {
             node_name: context.member.name.to_owned(),
             report: counted,
             refusals,
+            lost_rules,
             reports: context.reports.clone(),
             alarms: context.alarms.clone(),
             drop_problems: traffic.drop_problems.clone(),
@@ -340,11 +344,32 @@ impl Enforcer {
     }
 }
 
+/// Where the reconciler, the syncer and the guard leave their parts of this node's report.
+struct Reports {
+    status: watch::Sender<NodeReportStatus>,
+    refusals: watch::Sender<Refusals>,
+    lost: LostPolicies,
+}
+
+fn start_loss_reporter(
+    context: &EnforcerContext<'_>,
+    registry: &Registry,
+    policies: LostPolicies,
+    tasks: &mut Tasks,
+) -> watch::Receiver<Option<Box<LostRules>>> {
+    let (report, lost_rules) = watch::channel(None);
+    let OwnMember { id: member, name, .. } = context.member;
+
+    let reporter =
+        LossReporter { policies, registry: registry.clone(), member, node_name: name.to_owned(), report };
+    tasks.spawn("lost rules", reporter.run());
+    lost_rules
+}
+
 fn start_tasks(
     context: &EnforcerContext<'_>,
     registry: &Registry,
-    report: watch::Sender<NodeReportStatus>,
-    refusals: watch::Sender<Refusals>,
+    Reports { status: report, refusals, lost }: Reports,
     rule_names: watch::Sender<RuleNames>,
     first_packets: mpsc::Sender<FirstPacket>,
     drop_queries: watch::Receiver<()>,
@@ -373,7 +398,8 @@ fn start_tasks(
     let last_enforced = saved_ruleset::last_revision(&context.data_dir.join(layout::DATAPLANE));
     let files = context.settings.guard_files();
     let data_dir = context.data_dir.path().to_owned();
-    let (guard, recorder) = HistoryGuard::open(files, data_dir, registry, context.member, shutdown.clone());
+    let (guard, recorder) =
+        HistoryGuard::open(files, lost, data_dir, registry, context.member, shutdown.clone());
 
     let reconciler = tokio::spawn(reconciler::run(options, incoming, report, stop));
     let syncer = Syncer::new(registry, inputs, refusals, guard, last_enforced, context.removed);

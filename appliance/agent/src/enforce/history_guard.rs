@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use appliance_analysis::openings::Opening;
 use appliance_cluster::data_dir::{consent, files, layout};
-use appliance_cluster::host;
 use appliance_cluster::records::{self, MEMBERS, MemberId, MemberRecord, RemovedRecord};
+use appliance_cluster::{faults, host};
 use appliance_dataplane::Update;
 use appliance_registry::handover;
 use appliance_registry::history::Class;
@@ -30,6 +30,7 @@ use tokio_util::sync::CancellationToken;
 use super::applied_changes::{AppliedChanges, Change};
 use super::guard_files::GuardFiles;
 use super::guard_recorder::GuardRecorder;
+use super::lost_rules::LostPolicies;
 use super::policy_copy::{Checks, Comparison, PolicyCopy};
 use super::stored_history::StoredHistory;
 
@@ -68,6 +69,7 @@ pub struct OwnMember<'a> {
 pub(crate) struct HistoryGuard {
     store: StoredHistory,
     files: GuardFiles,
+    lost: LostPolicies,
     data_dir: PathBuf,
     cluster_id: String,
     member: MemberId,
@@ -82,6 +84,7 @@ impl HistoryGuard {
     /// Also returns the task that writes the files. That task ends after the guard was dropped.
     pub(super) fn open(
         files: GuardFiles,
+        lost: LostPolicies,
         data_dir: PathBuf,
         registry: &Registry,
         member: OwnMember<'_>,
@@ -105,6 +108,7 @@ impl HistoryGuard {
         let guard = HistoryGuard {
             store,
             files,
+            lost,
             data_dir,
             cluster_id: member.cluster_id.to_owned(),
             member: member.id,
@@ -133,10 +137,13 @@ impl HistoryGuard {
         Ok(tombstone.is_some_and(|tombstone| tombstone.purged))
     }
 
-    /// Whether a person has agreed that the store replaces the rules, with a flag of `join` or with `cluster resume`.
+    /// Whether a person has agreed that the store replaces the rules, with a flag of `join` or of `reset`, or with `cluster resume`.
     pub(crate) fn has_consent(&self) -> Result<bool, Fatal> {
         let applied = self.applied.borrow().clone();
         if applied.member != Some(self.member) && consent::is_given(&self.data_dir, self.member) {
+            return Ok(true);
+        }
+        if consent::is_given_for_image(&self.data_dir) && self.store.protects(&self.node_name)? {
             return Ok(true);
         }
 
@@ -149,6 +156,7 @@ impl HistoryGuard {
         if let Err(error) = handover::give_up(&self.data_dir) {
             tracing::warn!("{error}");
         }
+        self.lost.give_up();
         self.accept_store();
     }
 
@@ -182,9 +190,9 @@ impl HistoryGuard {
 
         let next = PolicyCopy::of_list(&self.node_name, records, bans);
         let now = prepared::now(&self.store.reader);
-        let must_keep_ssh = self.must_keep_ssh(&applied, is_current)?;
+        let has_lost_changes = self.has_lost_changes(&applied, is_current)?;
 
-        let reason = match compare(&self.files, &applied, &next, now, must_keep_ssh).await {
+        let reason = match compare(&self.files, &applied, &next, now, has_lost_changes).await {
             Comparison::Opens(openings) => HoldReason::Opens(names(&openings)),
             _ if awaits_handover => HoldReason::LacksOwnRules,
             Comparison::ClosesSsh => HoldReason::ClosesSsh,
@@ -192,6 +200,9 @@ impl HistoryGuard {
                 tracing::info!(
                     "the store is new to this host, and closes at least as much as its last rules"
                 );
+                if has_lost_changes && let Some(enforced) = off_runtime(|| self.files.policy(&applied)) {
+                    off_runtime(|| self.lost.keep(applied.last_time(), enforced, &next));
+                }
                 self.accept_store();
                 return Ok(None);
             }
@@ -206,6 +217,10 @@ impl HistoryGuard {
 
     /// The list of all objects at `revision` is passed on. It has the effect of changes for which no event arrives.
     pub(crate) fn on_list(&mut self, revision: Revision, updates: &[Update]) -> Result<(), Fatal> {
+        if let Err(error) = consent::end_for_image(&self.data_dir) {
+            tracing::warn!("{error}");
+        }
+
         self.follow_protection(updates);
         let recorded = self.applied.borrow().last_revision();
         let changes = self.store.changes_of_list(revision, recorded, self.endpoints.keys())?;
@@ -255,13 +270,13 @@ impl HistoryGuard {
             }
             None => true,
         };
-        Ok(has_same_endpoint && applied.node == self.node_name)
+        Ok(has_same_endpoint && (applied.node == self.node_name || faults::overlooks_new_name()))
     }
 
-    /// Whether the store has lost changes of this host, and so must leave SSH as open as it is. Nobody sees a plan of that step when
+    /// Whether the store has lost changes of this host, and so must leave SSH open and report what else closes. Nobody sees a plan of that step when
     /// a member returns with an older disk, or when a later write ends the hold. In a cluster that is new to the host, the plan of
     /// the join or of a later write has shown each limit of SSH.
-    fn must_keep_ssh(&self, applied: &AppliedChanges, is_current: bool) -> Result<bool, Fatal> {
+    fn has_lost_changes(&self, applied: &AppliedChanges, is_current: bool) -> Result<bool, Fatal> {
         if applied.cluster == self.cluster_id {
             applied.are_missing(&self.store, is_current)
         } else if let Some(last) = self.store.recovered_at(&applied.cluster)? {

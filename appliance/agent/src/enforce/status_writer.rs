@@ -14,7 +14,7 @@ use appliance_cluster::status::node_reports::NodeReports;
 use appliance_registry::error::ApiError;
 use appliance_registry::registry::Registry;
 use appliance_registry::write::Write;
-use appliance_resources::{Message, NodeReport, NodeReportStatus, ObjectMeta, Status};
+use appliance_resources::{LostRules, Message, NodeReport, NodeReportStatus, ObjectMeta, Status};
 use tokio::sync::watch;
 
 use crate::enforce::translator::Refusals;
@@ -45,6 +45,7 @@ pub(crate) struct StatusWriter {
     pub(crate) node_name: String,
     pub(crate) report: watch::Receiver<NodeReportStatus>,
     pub(crate) refusals: watch::Receiver<Refusals>,
+    pub(crate) lost_rules: watch::Receiver<Option<Box<LostRules>>>,
     pub(crate) reports: NodeReports,
     pub(crate) alarms: Alarms,
     pub(crate) drop_problems: DropProblems,
@@ -67,6 +68,7 @@ impl StatusWriter {
                 alarm_parts,
                 contested_members: self.reports.contested(),
                 host_state,
+                lost_rules: self.lost_rules.borrow_and_update().clone(),
                 ..status
             };
             let mut pause = GAP;
@@ -85,6 +87,7 @@ impl StatusWriter {
                 tokio::select! {
                     Ok(()) = self.report.changed() => {}
                     Ok(()) = self.refusals.changed() => {}
+                    Ok(()) = self.lost_rules.changed() => {}
                     Ok(()) = self.drop_problems.changed() => {}
                     _ = alarms.changed() => {}
                     () = tokio::time::sleep(NETWORK_INTERVAL), if depends_on_network => {}

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use appliance_cluster::records;
 use appliance_registry::history::{Class, History};
-use appliance_resources::{Kind, ResourceKey};
+use appliance_resources::{HostEndpoint, Kind, ResourceKey, protection};
 use appliance_storage::{Event, Fatal, Key, KeyChange, Reader, Record, Revision};
 
 use super::applied_changes::{Change, ClusterHistory};
@@ -64,6 +64,13 @@ impl StoredHistory {
 
     pub(super) fn endpoint(&self, name: &str) -> Result<Option<Record>, Fatal> {
         self.reader.get(&endpoint_key(name))
+    }
+
+    /// Whether the store has the protection of `protect` for this host.
+    pub(super) fn protects(&self, node: &str) -> Result<bool, Fatal> {
+        let endpoint = self.read::<HostEndpoint>(&Key::from(protection::endpoint_key(node).path()))?;
+
+        Ok(endpoint.is_some_and(|endpoint| !endpoint.is_observed()))
     }
 
     /// The last revision of `cluster`, if this store was recovered from it.

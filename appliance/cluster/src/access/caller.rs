@@ -51,8 +51,8 @@ impl Anchor {
 pub enum Proof {
     /// The uid of the process on a Unix socket, or no proof. Valid as long as the connection.
     Connection,
-    /// A client certificate, until it expires or is revoked.
-    Certificate { ends: OffsetDateTime, anchor: Anchor },
+    /// A client certificate, until it expires or is revoked. `role` is the one in the certificate, even if it is not valid any more.
+    Certificate { ends: OffsetDateTime, anchor: Anchor, role: Option<Role> },
     /// A bearer token, until it expires or is revoked.
     Token(BearerToken),
 }

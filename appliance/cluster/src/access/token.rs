@@ -43,6 +43,14 @@ impl Secret {
         hex(&Sha256::digest(self.0))
     }
 
+    /// A secret that only the holder of a token and its cluster can derive from the hash of the real one.
+    fn for_report(hash: &str) -> Secret {
+        let mut derived = [0; SECRET_BYTES];
+        derived.copy_from_slice(&Sha256::digest(format!("report {hash}"))[..SECRET_BYTES]);
+
+        Secret(derived)
+    }
+
     /// Whether the hash is that of this secret, in constant time.
     fn matches(&self, hash: &str) -> bool {
         let ours = self.hash();
@@ -74,6 +82,11 @@ impl JoinToken {
     pub fn generate(pin: String) -> Result<JoinToken, NoRandomness> {
         let (id, secret) = generate()?;
         Ok(JoinToken { id, secret, pin })
+    }
+
+    /// A token that shows the cluster who sends it, but admits no host. So a server that is not fully verified may get it.
+    pub(crate) fn for_report(self) -> JoinToken {
+        JoinToken { secret: Secret::for_report(&self.secret.hash()), ..self }
     }
 }
 
@@ -140,15 +153,14 @@ pub enum TokenRefusal {
     /// The message does not reveal whether the id or the secret is wrong.
     #[error("the token is not valid: it has a typing error, was revoked, or belongs to another cluster")]
     Wrong,
+    #[error("the token is not valid, because it was revoked or a restore has ended it")]
+    Revoked,
     #[error(
-        "the token expired at {at}{}; create a new one with \"appliance ctl token create\"",
+        "the token expired at {at}{}",
         if *at < clock::EARLIEST { ", because the clock of the member that created it was not set" } else { "" }
     )]
     Expired { at: OffsetDateTime },
-    #[error(
-        "the token is used up, by {}; create a new one with \"appliance ctl token create\"",
-        by.join(", ")
-    )]
+    #[error("the token is used up, by {}", by.join(", "))]
     UsedUp { by: Vec<String> },
 }
 
@@ -156,11 +168,20 @@ impl TokenRecord {
     /// Whether a node with this secret may join now. The transaction that adds the member compares this record and
     /// counts the use, so two nodes cannot share the last use.
     pub fn check(&self, now: OffsetDateTime, secret: &Secret) -> Result<(), TokenRefusal> {
+        if self.revoked && secret.matches(&self.hash) {
+            return Err(TokenRefusal::Revoked);
+        }
+
         check_secret(secret, &self.hash, self.expires, now)?;
         match self.uses_left {
             Some(0) => Err(TokenRefusal::UsedUp { by: self.used_by.clone() }),
             _ => Ok(()),
         }
+    }
+
+    /// Whether this is the secret of the token, or the one of [`JoinToken::for_report`].
+    pub(crate) fn is_known_to(&self, secret: &Secret) -> bool {
+        secret.matches(&self.hash) || secret.matches(&Secret::for_report(&self.hash).hash())
     }
 }
 
@@ -261,6 +282,7 @@ mod tests {
             protect: None,
             ephemeral_seconds: None,
             origin: None,
+            revoked: false,
             ca: String::new(),
             id: token.id.clone(),
             hash: token.secret.hash(),

@@ -45,6 +45,12 @@ pub const APPLIED: &str = "applied.json";
 /// In [`DATAPLANE`]: the policy that this host enforced when its node last stopped, which it compares with that of a new store.
 pub const ENFORCED_POLICY: &str = "enforced-policy";
 
+/// In [`DATAPLANE`]: the policies that this host enforced before its cluster lost changes, until the rules are back or given up.
+pub const LOST_RULES: &str = "lost-rules";
+
+/// In [`DATAPLANE`]: present while the last ruleset is that of a disk image, which any protection of a cluster may replace.
+pub(crate) const IMAGE_RULES: &str = "image-rules";
+
 /// In [`DATAPLANE`]: the id of the member whose join may open this host.
 pub(crate) const CONSENT: &str = "consent.json";
 
@@ -83,6 +89,9 @@ pub(crate) const FORCE_NEW_CLUSTER_DONE: &str = "force-new-cluster.json";
 
 /// Present after `leave --open`; contains the id of the member that has left.
 pub(crate) const LEFT_OPEN: &str = "left-open.json";
+
+/// Present if the member was removed while it had no contact with its cluster; contains its id.
+pub(crate) const REMOVED_WHILE_AWAY: &str = "removed-while-away.json";
 
 /// A data directory that is being built to replace the content of this one.
 pub(crate) const STAGING: &str = "restoring";

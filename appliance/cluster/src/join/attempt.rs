@@ -1,25 +1,21 @@
-//! Decides whether a node may join, and builds the transaction that makes it a member.
+//! Checks the id, the name and the addresses of a node that may join, and builds the transaction that makes it a member.
 //!
 //! The transaction is conditional: tokens, ids and names must not have changed since they were checked. So two
 //! concurrent joins cannot use the same token, id or name.
 
-use appliance_consensus::transport::member_uri;
-use appliance_resources::command::ProtectSpec;
+use appliance_resources::Message;
 use appliance_storage::{Compare, Op};
 use time::OffsetDateTime;
 
-use crate::access::caller::{Caller, Identity};
-use crate::access::role::Role;
-use crate::access::token::{JoinToken, TokenRefusal};
-use crate::clock;
-use crate::data_dir::node_identity;
+use crate::join::permission::{Applicant, Permission};
+use crate::join::protection::TokenEffect;
 use crate::join::protocol::JoinRequest;
 use crate::join::refusal::JoinRefusal;
+use crate::join::returning::{self, ReturningHost};
 use crate::join::{replacement, reserved_names};
 use crate::peers::own_addresses::only_loopback;
-use crate::pki::node_keys::Rights;
 use crate::records::record_store::{self, RecordStore, Versioned};
-use crate::records::{self, MemberId, MemberRecord, RemovedRecord, TokenRecord};
+use crate::records::{self, MemberId, MemberRecord, RemovedRecord, TokenRecord, origins};
 
 /// Names of nodes in the record of a token. Each join writes the record again.
 const TOKEN_USERS_MAX: usize = 16;
@@ -30,12 +26,10 @@ const REPLACEMENTS_PER_HOUR_MAX: usize = 5;
 /// A request to join, and what it is checked against.
 #[derive(Clone, Copy)]
 pub(crate) struct JoinAttempt<'a> {
-    pub(crate) records: &'a RecordStore,
-    pub(crate) caller: &'a Caller,
-    /// This cluster, and the one that it was recovered from.
-    pub(crate) clusters: [Option<&'a String>; 2],
+    pub(crate) applicant: Applicant<'a>,
+    records: &'a RecordStore,
     pub(crate) request: &'a JoinRequest,
-    pub(crate) now: OffsetDateTime,
+    now: OffsetDateTime,
     /// Whether the node is known to answer at its addresses.
     pub(crate) is_reachable: bool,
 }
@@ -46,70 +40,22 @@ pub(crate) struct AddMember {
     pub(crate) then: Vec<Op>,
     /// For the audit trail.
     pub(crate) action: String,
-    /// The protection that the token asks for, which belongs into the same transaction.
-    pub(crate) protection: Option<ProtectSpec>,
+    /// What the token does to the protection of the host, which belongs into the same transaction.
+    pub(crate) effect: Option<TokenEffect>,
 }
 
-/// The proof that a node may join.
-enum Permission {
-    Token(Box<Versioned<TokenRecord>>),
-    /// The certificate of this member, which the new member replaces.
-    Replaces(MemberId),
-}
+impl<'a> JoinAttempt<'a> {
+    pub(crate) fn new(applicant: Applicant<'a>, is_reachable: bool) -> JoinAttempt<'a> {
+        let Applicant { cluster, request, now, .. } = applicant;
 
-impl JoinAttempt<'_> {
-    /// Refuses a node without a valid token or certificate, before it causes more work. An expired token is accepted
-    /// here, because the node may be a member already. [`JoinAttempt::add_member`] checks that.
-    pub(crate) async fn check_permission(&self) -> Result<(), JoinRefusal> {
-        if self.permission(true).is_ok() {
-            return Ok(());
-        }
-        // This member may not have received the record of a new token yet.
-        self.records.catch_up().await?;
-        self.permission(true).map(drop)
-    }
-
-    /// The rights of the node in the cluster. The node cannot choose them, and only an administrator lifts a restriction.
-    pub(crate) fn rights(&self) -> Result<Rights, JoinRefusal> {
-        let record = |id| Ok::<_, JoinRefusal>(self.records.host_local(id)?.map(|record| record.value));
-        let own = record(self.request.member)?;
-        let rights = own.as_ref().map(Rights::from).unwrap_or_default();
-        let is_restricted = match self.permission(own.is_some())? {
-            Permission::Replaces(_) if self.request.is_renewal() && own.is_some() => false,
-            Permission::Replaces(old) => {
-                matches!(self.caller.role(), Some(Role::Restricted(_)))
-                    || record(old)?.is_some_and(|old| old.restricted)
-            }
-            Permission::Token(token) => {
-                token.value.restricted || self.absent_namesake()?.is_some_and(|host| host.value.restricted)
-            }
-        };
-        Ok(Rights { is_restricted: rights.is_restricted || is_restricted, ..rights })
-    }
-
-    /// The token with which the node could join now.
-    pub(crate) fn usable_token(&self) -> Result<TokenRecord, JoinRefusal> {
-        match self.permission(false)? {
-            Permission::Token(token) => Ok(token.value),
-            Permission::Replaces(_) => Err(TokenRefusal::Wrong.into()),
-        }
-    }
-
-    /// Whether the node has a token whose hosts are removed after a silence.
-    pub(crate) fn is_ephemeral(&self) -> bool {
-        matches!(self.permission(true), Ok(Permission::Token(token)) if token.value.ephemeral_seconds.is_some())
-    }
-
-    /// The host with this name that has not returned after a recovery.
-    fn absent_namesake(&self) -> Result<Option<Versioned<MemberRecord>>, JoinRefusal> {
-        Ok(self.records.absent_local()?.into_iter().find(|host| host.value.name == self.request.name))
+        JoinAttempt { applicant, records: &cluster.records, request, now, is_reachable }
     }
 
     /// The transaction that adds `candidate`; `None` if the node is a member already.
     pub(crate) fn add_member(&self, candidate: &MemberRecord) -> Result<Option<AddMember>, JoinRefusal> {
         let JoinRequest { member: id, name, .. } = self.request;
         let is_member = self.is_member(candidate)?;
-        let permission = self.permission(is_member)?;
+        let permission = self.applicant.permission(is_member)?;
         if is_member {
             return Ok(None);
         }
@@ -126,7 +72,7 @@ impl JoinAttempt<'_> {
                 name_unchanged,
             ],
             then: vec![record_store::put(name_key, id)?],
-            protection: None,
+            effect: None,
             action: format!("joined as {}member {id}", if candidate.restricted { "restricted " } else { "" }),
         };
         let name_owner = name_owner.map(|owner| owner.value);
@@ -136,6 +82,7 @@ impl JoinAttempt<'_> {
                 let old = self.stored_predecessor(old, name_owner, candidate, &mut add)?;
                 self.replace(old, name_owner, candidate, &mut add)?;
             }
+            Permission::Returns(host) => self.readmit(*host, name_owner, candidate, &mut add)?,
         }
         Ok(Some(add))
     }
@@ -144,6 +91,7 @@ impl JoinAttempt<'_> {
     ///
     /// A cluster that returns with older data can have forgotten that `old` has replaced an earlier member of the same name. Only the
     /// cluster can have issued that certificate, so the host takes the place of the earlier member again, if that has the same rights.
+    /// Otherwise an operator must remove the earlier member first.
     fn stored_predecessor(
         &self,
         old: MemberId,
@@ -158,10 +106,21 @@ impl JoinAttempt<'_> {
             return Ok(old);
         }
 
-        let Some(owner) = name_owner else { return Ok(old) };
+        let name = &candidate.name;
+        let Some(owner) = name_owner else {
+            add.then.push(replacement::withdrawal(name));
+            return Ok(old);
+        };
         if self.records.host_local(owner)?.is_none_or(|owner| owner.value.restricted != candidate.restricted)
         {
-            return Ok(old);
+            let cause = format!(
+                "the cluster has lost changes, and knows an earlier {name} with other rights. If this host has taken its place: "
+            );
+            let command = replacement::command(name, &returning::fingerprint(name, old));
+            return Err(JoinRefusal::NeedsApproval {
+                code: 403,
+                message: Message::from(cause).then(command),
+            });
         }
 
         // Otherwise a copy of that certificate could take the place again.
@@ -206,27 +165,16 @@ impl JoinAttempt<'_> {
         add: &mut AddMember,
     ) -> Result<(), JoinRefusal> {
         let name = &self.request.name;
-        self.claim_name(&token.value, name_owner, candidate, add)?;
+        let is_approved = self.claim_name(&token.value, name_owner, candidate, add)?;
 
-        let absent = self.absent_namesake()?;
         // Nobody connects to a restricted host, so its addresses do not matter.
         if !candidate.restricted {
             let mut members = self.records.members_local()?;
             members.retain(|member| !member.restricted);
             check_addresses(self.request, self.is_reachable, &members)?;
         }
-        if let Some(absent) = absent {
-            let by = format!("member {}, which has its name", candidate.id);
-            let tombstone = RemovedRecord {
-                namesake: Some(candidate.id),
-                ..RemovedRecord::of(&absent.value, by, self.now)
-            };
-            add.compare.push(absent.unchanged());
-            add.then.extend([
-                record_store::put(records::removed_key(absent.value.id), &tombstone)?,
-                Op::Delete { key: absent.key },
-            ]);
-        }
+        self.remove_absent_namesake(candidate, add)?;
+
         let record = MemberRecord {
             token: Some(token.value.id.clone()),
             ephemeral_seconds: token.value.ephemeral_seconds,
@@ -234,21 +182,82 @@ impl JoinAttempt<'_> {
             ..candidate.clone()
         };
         add.action.push_str(&format!(" with token {}", token.value.id));
-        add.protection = token.value.protection();
+        add.effect = TokenEffect::of(self.records, &token.value, name, is_approved)?;
         add.compare.push(token.unchanged());
         add.then.push(record_store::put(token.key.clone(), &count_use(token.value, name))?);
         add.then.push(record_store::put(records::member_key(candidate.id), &record)?);
         Ok(())
     }
 
-    /// Refuses a name that belongs to a member, or whose rights the token may not take.
+    /// Adds a host that an operator has approved. Its old certificates stay invalid, because somebody else may have a copy.
+    fn readmit(
+        &self,
+        host: ReturningHost,
+        name_owner: Option<MemberId>,
+        candidate: &MemberRecord,
+        add: &mut AddMember,
+    ) -> Result<(), JoinRefusal> {
+        if name_owner.is_some() {
+            return Err(host.refusal(self.applicant.cluster)?);
+        }
+        self.remove_absent_namesake(candidate, add)?;
+        add.compare.extend(host.approval.iter().map(Versioned::unchanged));
+        add.then.push(replacement::withdrawal(&host.name));
+
+        let is_of_other_cluster = host.cluster != self.applicant.cluster.cluster_id;
+        if is_of_other_cluster && !self.records.reader().contains(&records::origin_key(&host.cluster)) {
+            add.then.push(origins::put_unknown(&host.cluster)?);
+        }
+
+        let always_restricted = host.was_always_restricted();
+        let unknown = || RemovedRecord {
+            keyless: always_restricted,
+            always_restricted,
+            ..RemovedRecord::new(&host.name, "a restore", self.now)
+        };
+        add.compare.extend(host.tombstone.iter().map(Versioned::unchanged));
+        let old = host.tombstone.map_or_else(unknown, |tombstone| tombstone.value);
+
+        let record = MemberRecord {
+            keyless: old.keyless && candidate.keyless,
+            always_restricted: always_restricted && candidate.always_restricted,
+            origin: old.origin,
+            token: old.token.clone(),
+            ephemeral_seconds: old.ephemeral_seconds,
+            ..candidate.clone()
+        };
+        let tombstone = RemovedRecord { namesake: Some(candidate.id), ..old };
+        add.action.push_str(&format!(", with the approved certificate of member {}", host.id));
+        add.then.push(record_store::put(records::member_key(candidate.id), &record)?);
+        add.then.push(record_store::put(records::removed_key(host.id), &tombstone)?);
+        Ok(())
+    }
+
+    /// The new member takes the name of a host that has not returned.
+    fn remove_absent_namesake(
+        &self,
+        candidate: &MemberRecord,
+        add: &mut AddMember,
+    ) -> Result<(), JoinRefusal> {
+        let Some(absent) = self.applicant.absent_namesake()? else { return Ok(()) };
+        let by = format!("member {}, which has its name", candidate.id);
+        let tombstone =
+            RemovedRecord { namesake: Some(candidate.id), ..RemovedRecord::of(&absent.value, by, self.now) };
+
+        add.compare.push(absent.unchanged());
+        add.then.push(record_store::put(records::removed_key(absent.value.id), &tombstone)?);
+        add.then.push(Op::Delete { key: absent.key });
+        Ok(())
+    }
+
+    /// Refuses a name that belongs to a member, or whose rights the token may not take. Returns whether the host uses an approval.
     fn claim_name(
         &self,
         token: &TokenRecord,
         name_owner: Option<MemberId>,
         candidate: &MemberRecord,
         add: &mut AddMember,
-    ) -> Result<(), JoinRefusal> {
+    ) -> Result<bool, JoinRefusal> {
         let name = self.request.name.clone();
         let fingerprint = replacement::fingerprint(&name, &candidate.key);
         if let Some(member) = name_owner {
@@ -259,17 +268,18 @@ impl JoinAttempt<'_> {
         let object = match replacement::approved(self.records, &name)? {
             Some(approved) if approved.value == fingerprint || has_named_token => {
                 add.compare.push(approved.unchanged());
-                add.then.push(Op::Delete { key: approved.key });
-                None
+                add.then.push(replacement::withdrawal(&name));
+                return Ok(true);
             }
             Some(_) => return Err(JoinRefusal::OtherHostApproved { name, fingerprint }),
             None if token.restricted && !has_named_token => {
-                let absent = self.absent_namesake()?.map(|_| "a host that has not returned".to_owned());
+                let absent =
+                    self.applicant.absent_namesake()?.map(|_| "a host that has not returned".to_owned());
                 reserved_names::find(self.records, &name)?.or(absent)
             }
             None => None,
         };
-        object.map_or(Ok(()), |object| Err(JoinRefusal::NameReserved { name, object, fingerprint }))
+        object.map_or(Ok(false), |object| Err(JoinRefusal::NameReserved { name, object, fingerprint }))
     }
 
     /// Replaces the member `old`, unless it was removed: its certificate is valid for longer than it may be used.
@@ -328,47 +338,6 @@ impl JoinAttempt<'_> {
         let removed = self.records.list_local::<RemovedRecord>(records::REMOVED)?.into_iter();
         let own = removed.filter(|old| old.value.name == self.request.name && old.value.successor.is_some());
         Ok(own.filter(|old| (self.now - old.value.at).abs() < time::Duration::HOUR).count())
-    }
-
-    /// If an earlier request has added the node (`is_member`), its token may have expired or be used up since.
-    fn permission(&self, is_member: bool) -> Result<Permission, JoinRefusal> {
-        if let Some(old) = self.request.replaces {
-            // A node has either a certificate or a token.
-            let has_token = self.request.token.as_ref().is_some_and(|token| !token.is_empty());
-            return match !has_token && self.has_certificate_of(old, is_member) {
-                true => Ok(Permission::Replaces(old)),
-                false => Err(JoinRefusal::NoProof { old }),
-            };
-        }
-        let text = self.request.token.as_deref().unwrap_or_default();
-        let token: JoinToken = text.parse().map_err(|_| TokenRefusal::Wrong)?;
-        let record = self.records.get_local::<TokenRecord>(&records::token_key(&token.id))?;
-        let record = record.ok_or(TokenRefusal::Wrong)?;
-        match record.value.check(clock::for_expiry(self.records.reader(), self.now), &token.secret) {
-            Err(TokenRefusal::Expired { .. } | TokenRefusal::UsedUp { .. }) if is_member => {}
-            checked => checked?,
-        }
-        match &record.value.node_name {
-            Some(wanted) if *wanted != self.request.name => {
-                Err(JoinRefusal::OtherName { name: self.request.name.clone(), wanted: wanted.clone() })
-            }
-            _ => Ok(Permission::Token(Box::new(record))),
-        }
-    }
-
-    /// Whether the client has the certificate of the replaced member, or, if it repeats its request, the certificate
-    /// from the first response.
-    ///
-    /// After the first request, the old certificate may not identify the node any more: the removed record of an older
-    /// version does not name the successor.
-    fn has_certificate_of(&self, old: MemberId, is_member: bool) -> bool {
-        let Caller { identity, member, .. } = self.caller;
-        let has_name = is_member
-            || matches!(identity, Identity::User { role: Role::Node(name) | Role::Restricted(name), .. } if *name == self.request.name);
-        let clusters = self.clusters.iter().flatten().filter_map(|id| node_identity::cluster_number(id));
-        let ids = [old, if is_member { self.request.member } else { old }];
-        let mut uris = clusters.flat_map(|cluster| ids.map(|id| member_uri(cluster, id.0)));
-        has_name && member.as_ref().is_some_and(|member| uris.any(|uri| uri == *member))
     }
 }
 
@@ -440,6 +409,7 @@ mod tests {
             ephemeral_seconds: None,
             ca: String::new(),
             origin: None,
+            revoked: false,
             id: "t".to_owned(),
             hash: String::new(),
             role: "node".to_owned(),

@@ -49,7 +49,7 @@ const RETRY: Retry = Retry { timeout: Duration::from_secs(60), pause: Duration::
 /// Time limit for one request: longer than a member waits for its quorum.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Time limit for [`report_other_cluster`].
+/// Time limit for a request that only tells the cluster why this node does not join.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Shown to clients while a member replaces its data.
@@ -99,9 +99,9 @@ impl JoinError {
         matches!(self, JoinError::Request(error) if error.is_temporary())
     }
 
-    /// Whether the member has refused this node for good. An operator can still give it a name that is taken.
+    /// Whether the member has refused this node for good. A node that an operator can approve must keep its key.
     pub(crate) fn is_refusal(&self) -> bool {
-        matches!(self, JoinError::Request(RequestError::Refused { is_name_taken: false, .. }))
+        matches!(self, JoinError::Request(RequestError::Refused { can_be_approved: false, .. }))
     }
 
     /// Whether the attempt has reached a server, and so has cost a TLS handshake.
@@ -144,17 +144,39 @@ impl JoiningNode<'_> {
     /// Joins the cluster of `target` with a token.
     pub async fn join(&self, target: &Entry, token: Option<&TokenText>) -> Result<NodeIdentity, JoinError> {
         let token = token.ok_or_else(|| JoinError::NoToken { target: target.to_string() })?.0.trim();
-        let tls = member_verifier::pinned_config(&token.parse::<JoinToken>().map_err(JoinError::Token)?.pin)?;
+        let parsed = token.parse::<JoinToken>().map_err(JoinError::Token)?;
+        let tls = member_verifier::pinned_config(&parsed.pin)?;
         let join = self.begin(None)?;
         tracing::info!("joining the cluster of {target} as member {}", join.member);
 
         let target = target.with_working_name(&tls).await;
-        let answer = self.ask(&[target.server(Identity::Any)], &tls, &join, Some(token)).await?;
-        let identity = self.store(join, answer)?;
+        let server = target.server(Identity::Any);
+        let answer = self.ask(std::slice::from_ref(&server), &tls, &join, Some(token)).await;
+        if let Err(JoinError::Request(RequestError::Untrusted { .. })) = &answer {
+            self.report_clock(&server, parsed).await;
+        }
+
+        let identity = self.store(join, answer?)?;
         target.save(self.data_dir)?;
         node_identity::save(self.data_dir, &identity)?;
         remove_unfinished(self.data_dir);
         Ok(identity)
+    }
+
+    /// Lets the cluster see the clock of this host, by which the certificate of the member may have expired. The request has neither a
+    /// key nor the real token, so it cannot add this node.
+    async fn report_clock(&self, server: &Server, token: JoinToken) {
+        let Ok(tls) = member_verifier::pinned_config_without_clock(&token.pin) else { return };
+        let request = JoinRequest {
+            token: Some(token.for_report().to_string()),
+            peer: self.peer.clone(),
+            api: self.api.clone(),
+            ..new_request(MemberId::random(), self.name)
+        };
+
+        if let Err(error) = send(server, tls, &request, REPORT_TIMEOUT).await {
+            tracing::debug!("the response to the report of the clock: {error}");
+        }
     }
 
     /// Asks what a join would write. The request has no key, so no version of a member can add this node.

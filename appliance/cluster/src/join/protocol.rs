@@ -120,19 +120,22 @@ pub struct PlannedJoin {
     pub objects: Vec<serde_json::Value>,
 }
 
+/// The fields that a request of every protocol version has.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Envelope {
+    protocol: u32,
+    version: String,
+    pub(crate) token: Option<String>,
+    pub(crate) name: String,
+    pub(crate) csr: String,
+}
+
 impl JoinRequest {
     /// Parses a request and checks its protocol, clock, name and addresses. Does not decide whether the node may join.
     pub fn parse(body: &[u8], now: OffsetDateTime) -> Result<JoinRequest, JoinRefusal> {
-        /// The fields that every protocol version has.
-        #[derive(Deserialize)]
-        struct Envelope {
-            #[serde(default)]
-            protocol: u32,
-            #[serde(default)]
-            version: String,
-        }
         let malformed = |error: serde_json::Error| JoinRefusal::Malformed(error.to_string());
-        let Envelope { protocol, version } = serde_json::from_slice(body).map_err(malformed)?;
+        let Envelope { protocol, version, .. } = serde_json::from_slice(body).map_err(malformed)?;
         if protocol != JOIN_PROTOCOL {
             let version = version.chars().filter(char::is_ascii_graphic).take(64).collect();
             return Err(JoinRefusal::Protocol { theirs: protocol, version });

@@ -3,7 +3,7 @@
 //! The member logs the text, and the new node shows it to its operator. So every text says what to do.
 
 use appliance_consensus::ChangeError;
-use appliance_resources::Reason;
+use appliance_resources::{Message, Reason};
 use time::OffsetDateTime;
 
 use crate::access::token::TokenRefusal;
@@ -29,7 +29,8 @@ pub enum JoinRefusal {
     )]
     Outdated { version: String, theirs: u32, level: u32 },
     #[error(
-        "the clock of {node} shows {}, and the clock of this member {}; set {}, and try again",
+        "the clock of {node} shows {}, and the clock of this member {}; set {}, and try again. With systemd, \
+         run there: timedatectl set-ntp true",
         clock::show(*theirs),
         clock::show(*ours),
         wrong.as_ref().map_or_else(|| "the wrong one".to_owned(), |host| format!("the clock of {host}, which is wrong"))
@@ -49,6 +50,12 @@ pub enum JoinRefusal {
     OtherCluster { cluster: String },
     #[error(transparent)]
     Token(#[from] TokenRefusal),
+    /// The token has ended, and only a new one helps.
+    #[error("{message}")]
+    NeedsToken { code: u16, message: Message },
+    /// An operator can admit the host as it is.
+    #[error("{message}")]
+    NeedsApproval { code: u16, message: Message },
     #[error(
         "the node has no certificate of member {old}, so it cannot replace that member; run \"appliance reset\" on \
          its host, and join with a new token"
@@ -117,6 +124,16 @@ pub enum JoinRefusal {
 }
 
 impl JoinRefusal {
+    /// Whether `member replace` would admit the node.
+    pub(crate) fn can_be_approved(&self) -> bool {
+        self.code().1 == Reason::AlreadyExists
+    }
+
+    /// Whether the node keeps being refused until a person acts.
+    pub(crate) fn needs_operator(&self) -> bool {
+        self.code().0 < 500
+    }
+
     /// The status code of the response, and its reason. The new node retries after 503.
     pub fn code(&self) -> (u16, Reason) {
         match self {
@@ -125,7 +142,8 @@ impl JoinRefusal {
             | JoinRefusal::Issue(IssuerError::Issue(IssueError::Request(_))) => (400, Reason::BadRequest),
             JoinRefusal::Protocol { .. } | JoinRefusal::Outdated { .. } => (426, Reason::BadRequest),
             JoinRefusal::Clock { .. } => (412, Reason::BadRequest),
-            JoinRefusal::Token(TokenRefusal::UsedUp { .. })
+            JoinRefusal::NeedsToken { code: 401, .. } => (401, Reason::Unauthorized),
+            JoinRefusal::NeedsToken { .. }
             | JoinRefusal::NoProof { .. }
             | JoinRefusal::OtherName { .. }
             | JoinRefusal::ProtectionRefused(_)
@@ -134,6 +152,7 @@ impl JoinRefusal {
             JoinRefusal::NameReserved { .. } | JoinRefusal::OtherHostApproved { .. } => {
                 (403, Reason::AlreadyExists)
             }
+            JoinRefusal::NeedsApproval { code, .. } => (*code, Reason::AlreadyExists),
             JoinRefusal::NameTaken { .. } => (409, Reason::AlreadyExists),
             JoinRefusal::Token(_) => (401, Reason::Unauthorized),
             JoinRefusal::OtherCluster { .. }

@@ -16,26 +16,32 @@ use tokio::sync::{Mutex, Semaphore};
 
 use crate::access::caller::Caller;
 use crate::access::restricted_writes::check_report;
+use crate::access::role::Role;
+use crate::access::token::{JoinToken, TokenRefusal};
+use crate::address::parse_node_name;
 use crate::clock;
 use crate::data_dir::node_identity;
 use crate::join::attempt::{AddMember, JoinAttempt};
 use crate::join::copies;
-use crate::join::protection::{JoiningHost, Protector};
-use crate::join::protocol::{JoinRequest, JoinResponse};
+use crate::join::permission::Applicant;
+use crate::join::protection::{JoiningHost, Protector, TokenEffect};
+use crate::join::protocol::{Envelope, JoinRequest, JoinResponse};
 use crate::join::reachability;
 use crate::join::refusal::JoinRefusal;
-use crate::join::replacement::{RefusedHost, RefusedHosts};
+use crate::join::refused_hosts::{RefusedHost, RefusedHosts};
+use crate::join::replacement;
+use crate::join::returning::{self, ReturningHost};
 use crate::log_limit::LogLimit;
 use crate::members::cluster_handle::ClusterHandle;
 use crate::members::membership::MemberRef;
 use crate::peers::peers_file::MemberAddresses;
-use crate::pki::certificate::Certificate;
+use crate::pki::certificate::{Certificate, requested_key_hash};
 use crate::pki::issuer::{IssuedNode, NodeRequests};
 use crate::pki::node_keys::NodeSubject;
 use crate::pki::renewal::{NODE_LIFETIME, REPLICA_LIFETIME};
 use crate::records::author::{self, Provenance};
 use crate::records::record_store::{self, RecordStore, RecordStoreError, TxnResult};
-use crate::records::{self, MemberId, MemberRecord, RemovedRecord, feature_level, proposal};
+use crate::records::{self, MemberId, MemberRecord, RemovedRecord, feature_level, proposal, retired_tokens};
 
 /// Upper limit for concurrent joins. Each may wait for a quorum, and most clients are not authenticated.
 const JOINS_MAX: usize = 256;
@@ -76,19 +82,19 @@ impl<P: Protector> JoinService<P> {
         body: &[u8],
         now: OffsetDateTime,
     ) -> Result<JoinResponse, JoinRefusal> {
-        let records = &self.cluster.records;
         let Ok(_permit) = self.running.try_acquire() else { return Err(JoinRefusal::TooManyJoins) };
         let (name, mut result) = match JoinRequest::parse(body, now) {
             Ok(request) => {
-                let clusters = [Some(&self.cluster.cluster_id), self.cluster.recovered_from.as_ref()];
-                let attempt =
-                    JoinAttempt { records, caller, clusters, request: &request, now, is_reachable: false };
-                (request.name.clone(), self.add(attempt).await)
+                let applicant = Applicant { cluster: &self.cluster, caller, request: &request, now };
+                (request.name.clone(), self.add(applicant).await)
             }
             Err(refusal) => ("unknown".to_owned(), Err(refusal)),
         };
         if let Err(refusal) = &mut result {
             self.find_cause(refusal, caller);
+            if refusal.needs_operator() {
+                self.report(caller, body, refusal)?;
+            }
             if self.refusal_log.allows() {
                 tracing::warn!("node {name} at {} may not join: {refusal}", caller.address);
             } else {
@@ -108,11 +114,11 @@ impl<P: Protector> JoinService<P> {
         let Ok(_permit) = self.running.try_acquire() else { return Err(JoinRefusal::TooManyJoins) };
         let request = &JoinRequest::parse(body, now)?;
         let records = &self.cluster.records;
-        let attempt = JoinAttempt { records, caller, clusters: [None; 2], request, now, is_reachable: false };
+        let applicant = Applicant { cluster: &self.cluster, caller, request, now };
 
-        attempt.check_permission().await?;
+        applicant.check_permission().await?;
         records.catch_up().await?;
-        let token = attempt.usable_token()?;
+        let token = applicant.usable_token()?;
         if self.preview_log.allows() {
             let name = &request.name;
             let address = &caller.address;
@@ -125,31 +131,77 @@ impl<P: Protector> JoinService<P> {
         let member = MemberRecord {
             peer: request.peer.clone(),
             api: request.api.clone(),
-            restricted: attempt.rights()?.is_restricted,
+            restricted: applicant.rights()?.is_restricted,
             seen: caller.address.parse().into_iter().collect(),
             ..MemberRecord::new(request.member, request.name.as_str(), now)
         };
-        let Some(protect) = token.protection() else { return Ok((member, Vec::new())) };
+        let is_approved = replacement::approved(records, &request.name)?.is_some();
+        let Some(effect) = TokenEffect::of(records, &token, &request.name, is_approved)? else {
+            return Ok((member, Vec::new()));
+        };
 
         let ssh_ports = request.ssh_ports.iter().copied().take(ssh::PORTS_MAX).collect();
-        let host = JoiningHost { member, protect, ssh_ports };
+        let host = JoiningHost { member, effect, ssh_ports };
         let protection = self.protector.protect(&host).await?;
         Ok((host.member, protection.then))
     }
 
-    /// Names the wrong clock in a refusal, and reports a copied disk or a name that is taken.
+    /// Reports a host that has come back with an old certificate, and returns why it may not join.
+    pub fn refuse(&self, host: &ReturningHost, caller: &Caller) -> Result<JoinRefusal, RecordStoreError> {
+        let refusal = host.refusal(&self.cluster)?;
+        let refused = RefusedHost { name: host.name.clone(), address: caller.address.clone() };
+
+        self.refused_hosts.add(
+            &self.cluster,
+            refused,
+            Some(returning::fingerprint(&host.name, host.id)),
+            &refusal,
+        );
+        Ok(refusal)
+    }
+
+    /// Raises the alarm for a refused node that has one of the cluster's tokens or certificates.
+    fn report(&self, caller: &Caller, body: &[u8], refusal: &JoinRefusal) -> Result<(), RecordStoreError> {
+        let Envelope { token, name, csr, .. } = serde_json::from_slice(body).unwrap_or_default();
+        let Ok(name) = parse_node_name(&name) else { return Ok(()) };
+
+        let fingerprint = match (token, caller.member.as_deref().and_then(records::member_of_uri)) {
+            (Some(token), _) if self.is_own_token(&token, refusal)? => {
+                requested_key_hash(&csr).map(|key| replacement::fingerprint(&name, &key))
+            }
+            (None, Some(id)) if self.is_own_certificate(caller, &name)? => {
+                Some(returning::fingerprint(&name, id))
+            }
+            _ => return Ok(()),
+        };
+
+        let host = RefusedHost { name, address: caller.address.clone() };
+        self.refused_hosts.add(&self.cluster, host, fingerprint, refusal);
+        Ok(())
+    }
+
+    /// Also accepts a token that has ended, and one that only reports a wrong clock.
+    fn is_own_token(&self, text: &str, refusal: &JoinRefusal) -> Result<bool, RecordStoreError> {
+        let Ok(token) = text.parse::<JoinToken>() else { return Ok(false) };
+        let record = retired_tokens::find(&self.cluster.records, &token.id)?;
+
+        let is_wrong = matches!(refusal, JoinRefusal::Token(TokenRefusal::Wrong));
+        Ok(!is_wrong && record.is_some_and(|record| record.value.is_known_to(&token.secret)))
+    }
+
+    fn is_own_certificate(&self, caller: &Caller, name: &str) -> Result<bool, RecordStoreError> {
+        let is_valid = matches!(caller.role(), Some(Role::Node(own) | Role::Restricted(own)) if own == name);
+
+        Ok(is_valid || ReturningHost::of_caller(&self.cluster, caller)?.is_some_and(|host| host.name == name))
+    }
+
+    /// Names the wrong clock in a refusal, and reports a copied disk.
     fn find_cause(&self, refusal: &mut JoinRefusal, caller: &Caller) {
         match refusal {
             JoinRefusal::Copy { old } => {
                 self.cluster
                     .transport
                     .add_incident(Incident::Copy { member: old.0, address: caller.address.clone() });
-            }
-            JoinRefusal::NameTaken { name, fingerprint, .. }
-            | JoinRefusal::OtherHostApproved { name, fingerprint }
-            | JoinRefusal::NameReserved { name, fingerprint, .. } => {
-                let host = RefusedHost { name: name.clone(), fingerprint: fingerprint.clone() };
-                self.refused_hosts.add(&self.cluster, host, &caller.address);
             }
             JoinRefusal::Displaced { old, .. } => {
                 self.cluster.transport.add_incident(Incident::Displaced(old.0))
@@ -164,9 +216,10 @@ impl<P: Protector> JoinService<P> {
         }
     }
 
-    async fn add(&self, attempt: JoinAttempt<'_>) -> Result<JoinResponse, JoinRefusal> {
-        let JoinAttempt { records, caller, request, .. } = attempt;
-        attempt.check_permission().await?;
+    async fn add(&self, applicant: Applicant<'_>) -> Result<JoinResponse, JoinRefusal> {
+        let Applicant { caller, request, .. } = applicant;
+        let records = &self.cluster.records;
+        applicant.check_permission().await?;
         if let Some(cluster) = request.belongs_to.clone() {
             return Err(JoinRefusal::OtherCluster { cluster });
         }
@@ -176,7 +229,7 @@ impl<P: Protector> JoinService<P> {
             return Err(JoinRefusal::Outdated { version, theirs, level });
         }
         let held_by_copy = copies::check(&self.cluster, request).await?;
-        let is_restricted = attempt.rights()?.is_restricted;
+        let is_restricted = applicant.rights()?.is_restricted;
         let may_enter = !request.replica_only && records.raft().status().group().count() < GROUP_SIZE;
         // Hosts behind NAT may have the same address, but not a host that answers there.
         let has_address = |member: &MemberRecord| {
@@ -186,10 +239,10 @@ impl<P: Protector> JoinService<P> {
         let is_reachable = level < feature_level::REPLICAS
             || (request.replaces.is_none()
                 && !is_restricted
-                && !attempt.is_ephemeral()
+                && !applicant.is_ephemeral()
                 && (may_enter || records.members_local()?.iter().any(has_address))
                 && reachability::check(&request.peer, request.member, self.port_to_check(request)?).await);
-        let attempt = JoinAttempt { is_reachable, ..attempt };
+        let attempt = JoinAttempt::new(applicant, is_reachable);
         let writing = self.writing.lock().await;
         let may_enter = enters_raft(&records.raft().status(), attempt, level);
         if let Some(old) = held_by_copy {
@@ -254,14 +307,15 @@ impl<P: Protector> JoinService<P> {
         attempt: JoinAttempt<'_>,
         may_enter: bool,
     ) -> Result<IssuedNode, JoinRefusal> {
-        let JoinAttempt { records, caller, request, now, .. } = attempt;
+        let Applicant { caller, request, now, .. } = attempt.applicant;
+        let records = &self.cluster.records;
         let cluster = node_identity::cluster_number(&self.cluster.cluster_id).unwrap_or_default();
         let mut subject = NodeSubject::new(cluster, request.member.0, &request.name, &request.hosts()?);
         let issuer = self.cluster.issuer();
         let requests = NodeRequests { node: &request.csr, admin: request.admin_csr.as_deref() };
         for _ in 0..ATTEMPTS {
             records.catch_up().await?;
-            subject.rights = attempt.rights()?;
+            subject.rights = attempt.applicant.rights()?;
             let restricted = subject.rights.is_restricted;
             let enters_raft = may_enter && !restricted;
             let lifetime = if enters_raft { NODE_LIFETIME } else { REPLICA_LIFETIME };
@@ -279,16 +333,16 @@ impl<P: Protector> JoinService<P> {
             }
             // The records may have changed while the certificates were issued.
             let added = attempt.add_member(&candidate)?;
-            if attempt.rights()? != subject.rights {
+            if attempt.applicant.rights()? != subject.rights {
                 continue;
             }
-            let Some(AddMember { mut compare, mut then, action, protection }) = added else {
+            let Some(AddMember { mut compare, mut then, action, effect }) = added else {
                 return Ok(issued);
             };
-            if let Some(protect) = protection {
+            if let Some(effect) = effect {
                 let host = JoiningHost {
                     member: MemberRecord { seen: caller.address.parse().into_iter().collect(), ..candidate },
-                    protect,
+                    effect,
                     ssh_ports: request.ssh_ports.iter().copied().take(ssh::PORTS_MAX).collect(),
                 };
                 let protection = self.protector.protect(&host).await?;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use appliance_consensus::transport::TransportStatus;
+use appliance_consensus::transport::{TransportStatus, member_cluster};
 use appliance_resources::packet::always_open::AlwaysOpen;
 use appliance_storage::{Compare, Op};
 use rustls::ClientConfig;
@@ -20,7 +20,7 @@ use crate::peers::member_client::{self, Identity, RequestError, Server};
 use crate::pki::issuer::Issuer;
 use crate::pki::keyring::Keyring;
 use crate::records::record_store::{RecordStore, RecordStoreError, TxnResult};
-use crate::records::{self, MemberId, MemberRecord, author, port_of};
+use crate::records::{self, MemberId, MemberRecord, author, origins, port_of};
 use crate::restart::Restart;
 use crate::status::alarms::Alarms;
 use crate::status::node_reports::NodeReports;
@@ -43,7 +43,7 @@ pub struct ClusterHandle {
     /// `None` for the founder of the cluster.
     pub entry: Option<Entry>,
     pub cluster_id: String,
-    /// The cluster from whose data a recovery has made this one.
+    /// The cluster whose hosts join this one by themselves, after a recovery or a restore.
     pub recovered_from: Option<String>,
     /// The id of this member.
     pub member: MemberId,
@@ -69,6 +69,20 @@ pub struct ClusterHandle {
 }
 
 impl ClusterHandle {
+    /// Whether this cluster was restored from a snapshot with its members.
+    pub fn is_restored(&self) -> Result<bool, RecordStoreError> {
+        origins::is_snapshot(&self.records, self.recovered_from.as_deref())
+    }
+
+    /// Whether a certificate with this URI can belong to a host of this cluster. The hosts of a restored cluster may have followed an
+    /// earlier restore of the same snapshot, so any cluster with the same CA counts.
+    pub fn takes_hosts_of(&self, uri: &str) -> Result<bool, RecordStoreError> {
+        let Some(named) = member_cluster(uri) else { return Ok(false) };
+        let mut known = std::iter::once(&self.cluster_id).chain(&self.recovered_from);
+
+        Ok(known.any(|id| cluster_number(id) == Some(named)) || self.is_restored()?)
+    }
+
     pub fn issuer(&self) -> Issuer {
         Issuer::new(self.records.clone(), self.keyring.clone())
     }

@@ -1,4 +1,4 @@
-//! The leader finishes interrupted removals of members, deletes expired join tokens and old reports, and raises the feature
+//! The leader finishes interrupted removals of members, retires expired join tokens, deletes old reports, and raises the feature
 //! level.
 //!
 //! A removal can be interrupted after any step. A join can also leave a removed member in Raft: the member that it
@@ -17,7 +17,7 @@ use crate::members::membership::{self, MemberRef};
 use crate::members::raise_feature_level;
 use crate::records::feature_level::{self, REPLICAS};
 use crate::records::record_store::RecordStoreError;
-use crate::records::{self, MemberId, MemberRecord, TokenRecord, author, proposal};
+use crate::records::{self, MemberId, MemberRecord, TokenRecord, author, proposal, retired_tokens};
 
 /// Between two passes.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -26,10 +26,10 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// may still be running, and two requests for one removal could get different answers.
 const PASSES_WAITED: u32 = 8;
 
-/// How long an expired token is kept. Until then, a node that uses it learns that it has expired.
+/// How long an expired token is listed before it is retired.
 const TOKEN_KEPT: time::Duration = time::Duration::DAY;
 
-/// Upper limit for the tokens that one transaction deletes.
+/// Upper limit for the tokens that one transaction retires or deletes.
 const TOKENS_DELETED_MAX: usize = 64;
 
 /// Upper limit for the reports that one transaction deletes.
@@ -64,8 +64,8 @@ impl LeaderTask for Cleanup<'_> {
         if let Err(error) = delete_stored_reports(self.cluster).await {
             tracing::debug!("cannot delete the reports of older versions: {error}");
         }
-        if let Err(error) = delete_expired_tokens(self.cluster).await {
-            tracing::debug!("cannot delete expired tokens: {error}");
+        if let Err(error) = retire_expired_tokens(self.cluster).await {
+            tracing::debug!("cannot retire expired tokens: {error}");
         }
     }
 
@@ -154,11 +154,17 @@ async fn delete_stored_reports(cluster: &ClusterHandle) -> Result<(), RecordStor
 
 /// Does not delete credentials: with a clock that stays wrong, this task would delete those of running programs. They are deleted
 /// when an operator creates a new one.
-async fn delete_expired_tokens(cluster: &ClusterHandle) -> Result<(), RecordStoreError> {
+async fn retire_expired_tokens(cluster: &ClusterHandle) -> Result<(), RecordStoreError> {
     let now = cluster.housekeeping_clock.now();
     let tokens = cluster.records.list_local::<TokenRecord>(records::TOKENS)?;
     let expired = tokens.into_iter().filter(|token| now - token.value.expires > TOKEN_KEPT);
-    let then: Vec<Op> = expired.take(TOKENS_DELETED_MAX).map(|token| Op::Delete { key: token.key }).collect();
+
+    let mut then = retired_tokens::surplus(&cluster.records)?;
+    then.truncate(TOKENS_DELETED_MAX);
+    for token in expired.take(TOKENS_DELETED_MAX) {
+        then.extend(retired_tokens::retire(&token.value)?);
+    }
+
     if !then.is_empty() {
         let author = author::node(&cluster.node_name, "expired");
         cluster.records.txn(author, Vec::new(), then).await?;

@@ -5,14 +5,16 @@
 
 use std::collections::BTreeSet;
 
-use appliance_storage::{Author, Key, Op};
+use appliance_storage::{Author, Op};
 
 use crate::members::cluster_handle::ClusterHandle;
 use crate::members::membership::{self, MemberRef, MembershipError};
 use crate::members::restriction::{self, refused};
 use crate::pki::ca_rotation::newest_generation;
 use crate::records::record_store::{self, RecordStore, RecordStoreError, TxnResult, Versioned};
-use crate::records::{self, CaRecord, CredentialRecord, MemberId, MemberRecord, RemovedRecord, TokenRecord};
+use crate::records::{
+    self, CaRecord, CredentialRecord, MemberId, MemberRecord, RemovedRecord, TokenRecord, retired_tokens,
+};
 
 /// Records that one transaction deletes.
 const REVOKED_MAX: usize = 32;
@@ -185,22 +187,25 @@ impl Theft {
     }
 }
 
-/// Deletes the records of tokens or credentials.
+/// Revokes tokens and credentials.
 pub async fn revoke_all(
     records: &RecordStore,
     author: &Author,
     tokens: &[Versioned<TokenRecord>],
     credentials: &[Versioned<CredentialRecord>],
 ) -> Result<(), RecordStoreError> {
-    let tokens = tokens.iter().map(|token| (&token.key, format!("token {}", token.value.id)));
-    let credentials = credentials
-        .iter()
-        .map(|one| (&one.key, format!("credential {} of {}", one.value.id, one.value.user)));
-    let revoked: Vec<(&Key, String)> = tokens.chain(credentials).collect();
+    let mut revoked = Vec::new();
+    for Versioned { value: token, .. } in tokens {
+        revoked.push((retired_tokens::revoke(token)?.to_vec(), format!("token {}", token.id)));
+    }
+    for Versioned { key, value: credential, .. } in credentials {
+        let name = format!("credential {} of {}", credential.id, credential.user);
+        revoked.push((vec![Op::Delete { key: key.clone() }], name));
+    }
+
     for batch in revoked.chunks(REVOKED_MAX) {
-        let (then, names): (Vec<Op>, Vec<&str>) =
-            batch.iter().map(|(key, name)| (Op::Delete { key: (*key).clone() }, name.as_str())).unzip();
-        records.audited(author, &format!("revoked {}", names.join(", ")), Vec::new(), then).await?;
+        let (then, names): (Vec<_>, Vec<_>) = batch.iter().cloned().unzip();
+        records.audited(author, &format!("revoked {}", names.join(", ")), Vec::new(), then.concat()).await?;
     }
     Ok(())
 }

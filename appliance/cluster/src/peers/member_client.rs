@@ -121,7 +121,7 @@ pub enum RequestError {
     #[error(transparent)]
     Records(#[from] RecordStoreError),
     #[error("{target} refuses this node: {reason}")]
-    Refused { target: String, reason: String, is_name_taken: bool },
+    Refused { target: String, reason: String, can_be_approved: bool },
     #[error("{target} cannot serve this node now: {reason}")]
     Unavailable { target: String, reason: String },
     #[error("no connection to {target}: {source}")]
@@ -229,8 +229,8 @@ pub(crate) async fn send_with_limit<T: DeserializeOwned>(
         408 | 429 | 500..=599 => Err(unavailable(reason)),
         _ => {
             let status = serde_json::from_slice::<Status>(&body);
-            let is_name_taken = status.is_ok_and(|status| status.reason == Some(Reason::AlreadyExists));
-            Err(RequestError::Refused { target: target.to_owned(), reason, is_name_taken })
+            let can_be_approved = status.is_ok_and(|status| status.reason == Some(Reason::AlreadyExists));
+            Err(RequestError::Refused { target: target.to_owned(), reason, can_be_approved })
         }
     }
 }

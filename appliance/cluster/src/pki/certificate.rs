@@ -6,12 +6,12 @@
 use std::net::IpAddr;
 
 use appliance_consensus::transport::RESTRICTED_GROUP;
-use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
+use rustls_pki_types::{CertificateDer, CertificateSigningRequestDer};
 use sha2::{Digest, Sha256};
 use time::OffsetDateTime;
 use x509_parser::extensions::ParsedExtension;
-use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
+use x509_parser::prelude::{FromDer, GeneralName, X509Certificate, X509CertificationRequest};
 
 use crate::access::caller::Anchor;
 use crate::access::token::hex;
@@ -108,6 +108,14 @@ impl Certificate {
     pub(crate) fn is_issued_by(&self, authority: &Certificate) -> bool {
         self.issuer_key.is_some() && self.issuer_key == authority.subject_key
     }
+}
+
+/// The `key_hash` that a certificate for this request would have. The signature of the request is not checked.
+pub(crate) fn requested_key_hash(pem: &str) -> Option<String> {
+    let der = CertificateSigningRequestDer::from_pem_slice(pem.as_bytes()).ok()?;
+    let (_, request) = X509CertificationRequest::from_der(&der).ok()?;
+
+    Some(hex(&Sha256::digest(request.certification_request_info.subject_pki.raw)))
 }
 
 /// Splits a PEM text into its certificates.

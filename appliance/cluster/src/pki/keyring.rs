@@ -48,9 +48,8 @@ pub enum KeyringError {
     #[error(transparent)]
     Kubeconfig(#[from] FileError),
     #[error(
-        "the certificate of this node is missing or damaged, and the store does not contain the CA to issue a new \
-         one. Restore {directory} from a backup. Or run \"appliance member remove\" for this host on another \
-         member, run \"appliance reset\" here, and join again"
+        "the certificate of this node in {directory} is missing or damaged, and this host cannot issue a new one. {}",
+        tls::NEW_CERTIFICATE
     )]
     Lost { directory: PathBuf },
     #[error(
@@ -138,16 +137,15 @@ impl Keyring {
             Err(CaError::Sealed(_)) if formed => Authorities::without_keys(&record.value),
             authorities => authorities,
         });
+        let lost = || KeyringError::Lost { directory: files.path("") };
         let (keys, new_authority) = match authorities {
             Some(Ok(authorities)) => match (renew_at_start(old.as_ref(), &authorities, &subject, now), old) {
                 // Another member issues the new certificate after the start.
-                (Err(KeyringError::Issue(IssueError::NoKey)), Some(old)) => (old, None),
+                (Err(KeyringError::Issue(IssueError::NoKey)), old) => (old.ok_or_else(lost)?, None),
                 (keys, _) => (keys?, None),
             },
             Some(Err(error)) if formed => return Err(error.into()),
-            None if has_stored_authority => {
-                (old.ok_or_else(|| KeyringError::Lost { directory: files.path("") })?, None)
-            }
+            None if has_stored_authority => (old.ok_or_else(lost)?, None),
             // A new cluster. Its store may come from a snapshot, with a CA that this node cannot decrypt.
             Some(Err(_)) | None => {
                 let authority = old_authority.map_or_else(|| Authority::create(cluster_id, 1, now), Ok)?;

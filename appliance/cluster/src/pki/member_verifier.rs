@@ -5,6 +5,7 @@
 //! authority behind their own, and the one with the expected key becomes the only root certificate.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WantsClientCert, WebPkiServerVerifier};
@@ -23,6 +24,11 @@ pub fn pinned_config(key_hash: &str) -> Result<Arc<ClientConfig>, Error> {
     Ok(Arc::new(client_config(Trusted::Pinned(key_hash.to_owned()))?.with_no_client_auth()))
 }
 
+/// The same, but an expired certificate is accepted too. No secret may be sent with this configuration.
+pub(crate) fn pinned_config_without_clock(key_hash: &str) -> Result<Arc<ClientConfig>, Error> {
+    Ok(Arc::new(client_config(Trusted::PinnedWithoutClock(key_hash.to_owned()))?.with_no_client_auth()))
+}
+
 pub(super) fn client_config(trusted: Trusted) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, Error> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = Arc::new(MemberVerifier { trusted, provider: provider.clone() });
@@ -36,6 +42,8 @@ pub(super) enum Trusted {
     Known(Arc<RootCertStore>),
     /// The SHA-256 of its key.
     Pinned(String),
+    /// The same for a host whose clock may be wrong.
+    PinnedWithoutClock(String),
 }
 
 #[derive(Debug)]
@@ -48,7 +56,7 @@ impl MemberVerifier {
     fn roots(&self, certificates: &[CertificateDer<'_>]) -> Result<Arc<RootCertStore>, Error> {
         let key_hash = match &self.trusted {
             Trusted::Known(roots) => return Ok(roots.clone()),
-            Trusted::Pinned(key_hash) => key_hash,
+            Trusted::Pinned(key_hash) | Trusted::PinnedWithoutClock(key_hash) => key_hash,
         };
         let is_pinned = |der: &&CertificateDer<'_>| {
             Certificate::from_der(der).is_ok_and(|read| read.is_authority && read.key_hash == *key_hash)
@@ -60,6 +68,13 @@ impl MemberVerifier {
         roots.add(authority.clone().into_owned())?;
         Ok(Arc::new(roots))
     }
+}
+
+/// The last second in which a certificate is valid.
+fn end_of(certificate: &CertificateDer<'_>) -> Option<UnixTime> {
+    let seconds = Certificate::from_der(certificate).ok()?.not_after.unix_timestamp();
+
+    Some(UnixTime::since_unix_epoch(Duration::from_secs(seconds.try_into().ok()?)))
 }
 
 impl ServerCertVerifier for MemberVerifier {
@@ -77,6 +92,10 @@ impl ServerCertVerifier for MemberVerifier {
         let name =
             ServerName::try_from(COMMON_SERVER_NAME).map_err(|error| Error::General(error.to_string()))?;
 
+        let now = match self.trusted {
+            Trusted::PinnedWithoutClock(_) => end_of(end_entity).unwrap_or(now),
+            Trusted::Known(_) | Trusted::Pinned(_) => now,
+        };
         verifier.verify_server_cert(end_entity, intermediates, &name, ocsp_response, now)
     }
 

@@ -22,11 +22,13 @@ const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 /// authorities also applies to them.
 const SESSIONS_MAX: usize = 128;
 
+/// How a host gets a certificate again. Only a host with the seal key could issue one to itself, and it does so without advice.
+pub(super) const NEW_CERTIFICATE: &str = "The rules of this host stay in force. Restore the folder pki from a backup, or run \
+    \"appliance reset\" here, and let the host join again under its name. The cluster then names the \"member replace\" that \
+    admits it with its labels and its rules";
+
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "cannot use the node's certificate in the data directory: {0}; remove pki/node.crt and pki/api.crt, and the node \
-     creates new ones"
-)]
+#[error("cannot use the node's certificate in the data directory: {0}. {NEW_CERTIFICATE}")]
 pub struct TlsError(String);
 
 pub fn api_config(keys: &NodeKeys) -> Result<Arc<ServerConfig>, TlsError> {

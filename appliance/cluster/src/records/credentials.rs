@@ -52,6 +52,9 @@ pub struct TokenRecord {
     /// The member whose socket or `admin.kubeconfig` created it, directly or through other credentials.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<MemberId>,
+    /// Set only in the record of a retired token.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub revoked: bool,
     #[serde(flatten)]
     pub other: Other,
 }

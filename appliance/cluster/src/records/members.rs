@@ -251,7 +251,11 @@ pub struct RemovedRecord {
     /// The protection of its host was deleted with it. If the host still receives that change, it keeps its last rules.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub purged: bool,
-    /// As in the member's record, like the following fields.
+    /// As in the member's record, like the following fields. Versions before 0.7.0 did not record it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restricted: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ephemeral_seconds: Option<u64>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub always_restricted: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -277,6 +281,8 @@ impl RemovedRecord {
             namesake: None,
             stolen: false,
             purged: false,
+            restricted: false,
+            ephemeral_seconds: None,
             always_restricted: false,
             token: None,
             keyless: false,
@@ -286,11 +292,18 @@ impl RemovedRecord {
         }
     }
 
-    /// The same for a member with a record.
+    /// Whether the member was restricted at its removal, as far as any version has recorded that.
+    pub fn was_restricted(&self) -> bool {
+        self.restricted || self.always_restricted
+    }
+
+    /// The tombstone of a member with a record.
     pub fn of(member: &MemberRecord, by: impl Into<String>, at: OffsetDateTime) -> RemovedRecord {
         let MemberRecord { keyless, always_restricted, origin, admin_generation, .. } = *member;
         RemovedRecord {
             token: member.token.clone(),
+            restricted: member.restricted,
+            ephemeral_seconds: member.ephemeral_seconds,
             always_restricted,
             keyless,
             origin,

@@ -11,9 +11,11 @@ pub mod feature_level;
 pub mod host_network;
 mod member_id;
 mod members;
+pub mod origins;
 pub mod proposal;
 pub mod record_store;
 pub mod reported_addresses;
+pub mod retired_tokens;
 pub mod silent_hosts;
 
 use std::collections::BTreeMap;
@@ -59,6 +61,9 @@ pub const AUDIT: &str = "/appliance/v1/audit";
 /// [`TokenRecord`], by token id.
 pub const TOKENS: &str = "/appliance/v1/tokens/";
 
+/// The [`TokenRecord`] of a token that has ended, by token id; see [`retired_tokens`].
+pub(crate) const RETIRED_TOKENS: &str = "/appliance/v1/retired-tokens/";
+
 /// [`CredentialRecord`], by id.
 pub const CREDENTIALS: &str = "/appliance/v1/credentials/";
 
@@ -92,7 +97,7 @@ pub const UPLOADS: &str = "/appliance/v1/uploads/";
 /// Created by the upgrade that gave the history a limit in bytes. Older revisions do not count for the default limit.
 pub const HISTORY_LIMITED: &str = "/appliance/v1/history-limited";
 
-/// The prefix of the last revision that a recovery has taken from an earlier cluster, by the id of that cluster.
+/// The last revision that this cluster is known to have of an earlier one, by the id of that cluster; see [`origins`].
 const ORIGINS: &str = "/appliance/v1/origins/";
 
 /// The feature level of the cluster; see [`self::feature_level`].

@@ -3,7 +3,7 @@
 //! Every write is a transaction with conditions, and carries a request id. [`proposal`] repeats it with the same id,
 //! so it takes effect once. Reads with `_local` return what this member has applied, and work without a quorum.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use appliance_consensus::{ProposeError, Raft, ReadError};
@@ -14,7 +14,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::records::proposal::{self, WhenBusy};
-use crate::records::{self, MemberId, MemberRecord, RecordError, feature_level};
+use crate::records::{self, MemberId, MemberRecord, RecordError, RemovedRecord, feature_level};
 
 /// Why a record could not be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -185,6 +185,15 @@ impl RecordStore {
             None => self.get_local(&records::absent_key(id)),
             member => Ok(member),
         }
+    }
+
+    /// The tombstone of the member that had each name last, from the state of this member.
+    pub fn last_removed_local(&self) -> Result<BTreeMap<String, Versioned<RemovedRecord>>, RecordStoreError> {
+        let mut removed = self.list_local::<RemovedRecord>(records::REMOVED)?;
+        removed.retain(|tombstone| tombstone.value.successor.is_none() && tombstone.value.namesake.is_none());
+        removed.sort_by_key(|tombstone| (tombstone.revision, tombstone.value.at));
+
+        Ok(removed.into_iter().map(|tombstone| (tombstone.value.name.clone(), tombstone)).collect())
     }
 
     /// Whether the cluster has this feature level, in the state of this member.

@@ -16,8 +16,13 @@ use time::OffsetDateTime;
 
 use crate::data_dir::layout;
 use crate::data_dir::node_identity::{self, NodeIdentity};
+use crate::pki::key_files::KeyFiles;
 use crate::records::record_store::{self, RecordStoreError};
-use crate::records::{self, CaRecord, MemberId, MemberRecord, RemovedRecord, audit, author};
+use crate::records::{
+    self, CaRecord, MemberId, MemberRecord, RemovedRecord, TokenRecord, audit, author, origins,
+    retired_tokens,
+};
+use crate::recovery::kept_members::KeptMembers;
 use crate::recovery::snapshot_ca::SnapshotCa;
 use crate::recovery::staging::Staging;
 use crate::recovery::{OperatorError, revision_floor};
@@ -25,8 +30,11 @@ use crate::recovery::{OperatorError, revision_floor};
 /// The first snapshot of the new cluster, from which the store is built.
 const FIRST_SNAPSHOT: &str = "beginning.snapshot";
 
-/// Members in one transaction.
+/// Members or tokens in one transaction.
 const RETIRED_MAX: usize = 128;
+
+/// No `admin.kubeconfig` has this generation, so a record with it makes all copies invalid.
+const REVOKED_GENERATION: u32 = u32::MAX / 2;
 
 /// What to build.
 pub(crate) struct Plan<'a> {
@@ -43,6 +51,8 @@ pub(crate) struct Plan<'a> {
     /// Whether the node has only the name of its host. Endpoints belong to a node by name, so a wrong name would open
     /// the host.
     pub(crate) is_default_name: bool,
+    /// For a backup whose members return by themselves.
+    pub(crate) kept: Option<&'a KeptMembers>,
 }
 
 impl Plan<'_> {
@@ -67,6 +77,7 @@ impl Plan<'_> {
             has_new_authority: ca != SnapshotCa::Kept,
             tokens: tokens.to_owned(),
             data_dir: self.data_dir.display().to_string(),
+            kept_hosts: self.kept.map(|kept| kept.hosts.clone()),
             quarantine: quarantine.map(|path| path.display().to_string()),
         })
     }
@@ -86,7 +97,7 @@ impl Plan<'_> {
             applied: origin.applied.max(1),
             above: revision_floor::find(self.data_dir, now),
             revision_jump: self.revision_jump,
-            without: left_out(self.is_backup),
+            without: self.left_out(),
         };
         let info = write_new_cluster(snapshot, &first_snapshot, &parameters)?;
         let options = StoreOptions { cluster: Some(cluster), ballast_bytes: 0, ..StoreOptions::default() };
@@ -96,7 +107,10 @@ impl Plan<'_> {
             let (_, nodes) = store.reader().list(&Key::from(ResourceKey::prefix(Kind::Node, None)))?;
             check_node_exists(&nodes, &self.identity.node_name)?;
         }
-        let ca = self.delete_unusable_ca(&mut store)?;
+        let ca = match self.kept {
+            Some(kept) => self.keep_members(kept, &mut store, directory)?,
+            None => self.delete_unusable_ca(&mut store)?,
+        };
         if !self.is_backup
             && let Some(old) = &self.identity.recovered_from
         {
@@ -123,6 +137,27 @@ impl Plan<'_> {
         };
         node_identity::save(directory, &identity)?;
         Ok((info, ca))
+    }
+
+    /// Keeps the CA, and lets the hosts compare their rules. A device that comes with a token of the snapshot is refused and reported.
+    fn keep_members(
+        &self,
+        kept: &KeptMembers,
+        store: &mut Store,
+        directory: &Path,
+    ) -> Result<SnapshotCa, OperatorError> {
+        KeyFiles::open(directory)?.save_seal(&kept.seal)?;
+        self.apply(store, "the hosts of the old cluster", vec![origins::put_unknown(&kept.cluster)?])?;
+
+        let (_, tokens) = store.reader().list(&Key::from(records::TOKENS))?;
+        for batch in tokens.chunks(RETIRED_MAX) {
+            let mut then = Vec::new();
+            for record in batch {
+                then.extend(retired_tokens::revoke(&records::decode::<TokenRecord>(&record.value)?)?);
+            }
+            self.apply(store, "tokens of the old cluster", then)?;
+        }
+        Ok(SnapshotCa::Kept)
     }
 
     fn delete_unusable_ca(&self, store: &mut Store) -> Result<SnapshotCa, OperatorError> {
@@ -164,7 +199,12 @@ impl Plan<'_> {
         // It may have got the key after the backup.
         host.keyless &= host.restricted || !self.is_backup;
         let has_name = host.name == self.identity.node_name;
-        if !has_name && !host.leaving && Some(host.id) != self.predecessor {
+        let is_left_out = self.kept.is_some_and(|kept| kept.leave_out.contains(&host.name));
+        if !has_name && !host.leaving && !is_left_out && Some(host.id) != self.predecessor {
+            // Its kubeconfig may have been revoked after the backup.
+            if self.kept.is_some() {
+                host.admin_generation = REVOKED_GENERATION;
+            }
             return record_store::put(records::absent_key(host.id), &host);
         }
         // Copies of this host's kubeconfig stay valid. After a backup, the name may belong to a host that was removed.
@@ -175,6 +215,24 @@ impl Plan<'_> {
             records::removed_key(host.id),
             &RemovedRecord { successor, ..RemovedRecord::of(&host, "a recovery", now) },
         )
+    }
+
+    /// The names of the old members, trials, and records that every node writes again after its start.
+    ///
+    /// The records of removed members stay: with the old CA, the certificates of removed hosts are still valid.
+    fn left_out(&self) -> Vec<Key> {
+        let mut prefixes = vec![records::NAMES, records::SILENT, records::OPEN_TRIAL, records::ARCHIVE];
+        if self.is_backup {
+            prefixes.extend([records::CREDENTIALS, records::REPLACEMENTS]);
+        }
+        if self.is_backup && self.kept.is_none() {
+            prefixes.extend([records::TOKENS, records::RETIRED_TOKENS]);
+        }
+
+        // No host enforces the open trial of the old cluster, and the history begins again.
+        let kinds = [Kind::NodeReport, Kind::ClusterInformation, Kind::Trial];
+        let of_kinds = kinds.map(|kind| Key::from(ResourceKey::prefix(kind, None)));
+        prefixes.into_iter().map(Key::from).chain(of_kinds).collect()
     }
 
     fn apply(&self, store: &mut Store, reason: &str, then: Vec<Op>) -> Result<(), OperatorError> {
@@ -200,18 +258,6 @@ pub(super) fn check_node_exists(records: &[Record], name: &str) -> Result<(), Op
         names.join(", ")
     )
     .into())
-}
-
-/// The names of the old members, trials, and records that every node writes again after its start.
-///
-/// The records of removed members stay: with the old CA, the certificates of removed hosts are still valid.
-fn left_out(is_backup: bool) -> Vec<Key> {
-    let tokens = [records::TOKENS, records::CREDENTIALS].into_iter().filter(|_| is_backup);
-    let members = [records::NAMES, records::SILENT].into_iter().chain(tokens).map(Key::from);
-    // No host enforces the open trial of the old cluster, and the history begins again.
-    let old = [Kind::NodeReport, Kind::ClusterInformation, Kind::Trial];
-    let old = old.map(|kind| Key::from(ResourceKey::prefix(kind, None)));
-    members.chain([records::OPEN_TRIAL, records::ARCHIVE].map(Key::from)).chain(old).collect()
 }
 
 #[cfg(test)]
@@ -256,6 +302,7 @@ mod tests {
             revision_jump: 1_000,
             is_backup: true,
             is_default_name: false,
+            kept: None,
         };
         plan.build(&file, &new, OffsetDateTime::now_utc()).expect("built");
         let options = StoreOptions {

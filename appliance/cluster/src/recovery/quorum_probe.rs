@@ -1,19 +1,21 @@
-//! Checks, before a recovery makes a new cluster, whether the other members still have a quorum.
+//! Asks the members that this node knows for their status, when Raft has no contact with them.
 //!
-//! If they have one, there would be two clusters that filter the same hosts with different policies.
+//! Before a recovery makes a new cluster, they must not have a quorum. Otherwise there would be two clusters that filter the same hosts
+//! with different policies.
 
-use std::future::ready;
 use std::path::Path;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_protocol::path;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use rustls::ClientConfig;
 
 use crate::data_dir::node_identity::{NodeIdentity, cluster_number};
 use crate::peers::entry::Entry;
-use crate::peers::member_client::{self, Identity, Server};
+use crate::peers::member_client::{self, Identity, RequestError, Server};
 use crate::peers::peers_file;
 use crate::pki::key_files::KeyFiles;
 use crate::pki::tls;
@@ -25,37 +27,100 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Upper limit for the addresses that are asked.
 const ADDRESSES_MAX: usize = 256;
 
+/// The query with which a removed node says that it wants to join again.
+pub const RETURNING: &str = "returning=true";
+
+/// The result of a search.
+pub(crate) enum Found {
+    /// The name and the address of a member that has the wanted status.
+    Member(String),
+    /// A member says why this node needs an operator's approval.
+    Refusal(String),
+    Nothing,
+}
+
+impl Found {
+    fn member(self) -> Option<String> {
+        match self {
+            Found::Member(member) => Some(member),
+            Found::Refusal(_) | Found::Nothing => None,
+        }
+    }
+}
+
 /// Returns the name and address of a member that reports a quorum of this node's cluster, or `None` if no member does
 /// so in time.
 ///
 /// Members that do not answer, or that belong to another cluster, do not count.
 pub async fn find_quorum(data_dir: &Path, identity: &NodeIdentity) -> Option<String> {
     let is_wanted = |status: &QuorumStatus| status.quorum && status.cluster == identity.cluster_id;
-    find(data_dir, identity, Identity::MemberOf, is_wanted).await
+    find(data_dir, identity, Identity::MemberOf, path::STATUS, is_wanted).await.member()
 }
 
-/// The same for a member of a cluster that was recovered from this node's cluster.
-pub(crate) async fn find_successor(data_dir: &Path, identity: &NodeIdentity) -> Option<String> {
+/// The same for a member of a cluster that was recovered or restored from this node's cluster.
+pub(crate) async fn find_successor(data_dir: &Path, identity: &NodeIdentity) -> Found {
     let is_wanted =
         |status: &QuorumStatus| status.quorum && status.recovered_from.as_ref() == Some(&identity.cluster_id);
-    find(data_dir, identity, Identity::SuccessorOf, is_wanted).await
+    find(data_dir, identity, Identity::SuccessorOf, path::STATUS, is_wanted).await
+}
+
+/// The same for a member that would let this removed node join again. The request tells the members that the node wants that.
+pub(crate) async fn find_approval(data_dir: &Path, identity: &NodeIdentity) -> Found {
+    let path = format!("{}?{RETURNING}", path::STATUS);
+
+    find(data_dir, identity, |_| Identity::Any, &path, |status| status.is_caller_approved).await
 }
 
 /// Whether a member reports that another node has joined in place of this one.
 pub(crate) async fn is_replaced(data_dir: &Path, identity: &NodeIdentity) -> bool {
-    find(data_dir, identity, Identity::MemberOf, |status| status.is_caller_replaced).await.is_some()
+    let found =
+        find(data_dir, identity, Identity::MemberOf, path::STATUS, |status| status.is_caller_replaced);
+
+    found.await.member().is_some()
 }
 
 async fn find(
     data_dir: &Path,
     identity: &NodeIdentity,
     server_identity: fn(u128) -> Identity,
+    path: &str,
     is_wanted: impl Fn(&QuorumStatus) -> bool,
-) -> Option<String> {
+) -> Found {
+    let Some((tls, servers)) = servers(data_dir, identity, server_identity) else { return Found::Nothing };
+
+    let ask = |(name, server): (String, Server)| {
+        let tls = tls.clone();
+        async move {
+            let status = member_client::get::<QuorumStatus>(&server, tls, path).await;
+            (name, server, status)
+        }
+    };
+    let responses = FuturesUnordered::from_iter(servers.into_iter().map(ask));
+    let mut responses = pin!(responses.take_until(tokio::time::sleep(PROBE_TIMEOUT)));
+
+    let mut found = Found::Nothing;
+    while let Some((name, server, status)) = responses.next().await {
+        match status {
+            Ok(status) if is_wanted(&status) => return Found::Member(format!("{name} at {server}")),
+            Ok(_) => {}
+            Err(RequestError::Refused { reason, can_be_approved: true, .. }) => {
+                found = Found::Refusal(reason)
+            }
+            Err(error) => tracing::info!("cannot read the cluster status of {name}: {error}"),
+        }
+    }
+    found
+}
+
+/// The TLS configuration of this node, and each address of a member with the name of that member.
+fn servers(
+    data_dir: &Path,
+    identity: &NodeIdentity,
+    server_identity: fn(u128) -> Identity,
+) -> Option<(Arc<ClientConfig>, Vec<(String, Server)>)> {
     let tls = tls::peer_tls(&KeyFiles::try_load(data_dir)?).ok()?.client;
     let others = peers_file::load_others(data_dir, identity);
     let addresses = others.iter().flat_map(|peer| peer.api.iter().map(|address| (&peer.name, address)));
-    let is_wanted = &is_wanted;
     let server_identity = server_identity(cluster_number(&identity.cluster_id)?);
     let mut servers: Vec<(String, Server)> = addresses
         .take(ADDRESSES_MAX)
@@ -66,16 +131,5 @@ async fn find(
     {
         servers.push(("a member".to_owned(), entry));
     }
-    let probes = servers.into_iter().map(|(name, server)| {
-        let tls = tls.clone();
-        async move {
-            let status = member_client::get::<QuorumStatus>(&server, tls, path::STATUS);
-            let status = status.await.inspect_err(|error| {
-                tracing::info!("cannot read the cluster status of {name}: {error}");
-            });
-            status.ok().filter(is_wanted).map(|_| format!("{name} at {server}"))
-        }
-    });
-    let mut found = pin!(probes.collect::<FuturesUnordered<_>>().filter_map(ready));
-    tokio::time::timeout(PROBE_TIMEOUT, found.next()).await.ok().flatten()
+    Some((tls, servers))
 }

@@ -110,6 +110,7 @@ fn recover(data_dir: &Path) -> Result<(), OperatorError> {
         revision_jump: REVISION_JUMP,
         is_backup: false,
         is_default_name: false,
+        kept: None,
     };
     let result = serde_json::to_string(&plan.run(&snapshot, staging)?)?;
     let (cluster, applied, uncertain) = (&old.cluster_id, replayed.applied, replayed.uncertain());

@@ -38,7 +38,7 @@ pub async fn run(cluster: ClusterHandle, identity: NodeIdentity) {
     let mut pause = INTERVAL;
     while pause < PAUSE_MAX {
         if quorum_probe::is_replaced(&cluster.data_dir, &identity).await {
-            cluster.alarms.raise(ALARM, describe("this host", &cluster.node_name));
+            cluster.alarms.raise(ALARM, describe("this host", &cluster.node_name, cluster.restricted));
             pause = INTERVAL;
         } else {
             cluster.alarms.clear(ALARM);
@@ -66,14 +66,16 @@ pub fn check_caller(cluster: &ClusterHandle, caller: &Caller, name: &str) -> Res
 }
 
 /// The text of both alarms. `host` describes the replaced machine.
-pub(crate) fn describe(host: &str, name: &str) -> Message {
+pub(crate) fn describe(host: &str, name: &str, is_restricted: bool) -> Message {
+    let flags = if is_restricted { format!(" --restricted --node-name {name}") } else { String::new() };
+
     Message::from(format!(
         "{host} receives no policy, because a copy of its data has taken its place as {name}. "
     ))
     .then("To give the place back, run ")
     .mention(format!("member remove {name}"))
     .then(" and ")
-    .mention("token create")
+    .mention(format!("token create{flags}"))
     .then(format!(" on another member, and the printed join command on {host}. "))
     .then(format!("To keep the copy, stop the node on {host}, and run `appliance reset` there"))
 }

@@ -130,7 +130,7 @@ pub fn request_while_stopped(path: &Path) -> Result<String, OperatorError> {
         return Err(format!(
             "data directory {shown} contains no {missing}, so {name} cannot copy the data from another member. If \
              the cluster has other members, run \"appliance member remove {name}\" and \"appliance token \
-             create\" on one of them, move this directory away, and run the printed command here. Otherwise use \
+             create --node-name {name}\" on one of them (with --restricted for a restricted host), move this directory away, and run the printed command here. Otherwise use \
              \"appliance snapshot restore\""
         )
         .into());

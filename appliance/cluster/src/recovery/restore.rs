@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use appliance_dataplane::saved_ruleset::REVISION_FILE;
 use appliance_protocol::snapshot::Restored;
+use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::{Key, Record};
 
 use crate::address::parse_node_name;
@@ -17,6 +18,7 @@ use crate::data_dir::{DataDir, layout};
 use crate::host;
 use crate::records::MemberId;
 use crate::recovery::OperatorError;
+use crate::recovery::kept_members::{KeepMembers, KeptMembers};
 use crate::recovery::new_cluster::{Plan, check_node_exists};
 use crate::recovery::snapshot_ca::SEAL_KEY;
 use crate::recovery::snapshot_file;
@@ -37,6 +39,7 @@ pub struct Options {
     pub node_name: Option<String>,
     /// How many revisions are skipped after the highest known one.
     pub revision_jump: u64,
+    pub keep_members: Option<KeepMembers>,
 }
 
 /// Verifies a snapshot file of any release, and returns the current records of the wanted keys.
@@ -49,10 +52,19 @@ pub fn planned_name(options: &Options, records: &[Record]) -> Result<String, Ope
     let stored = node_identity::load(&options.data_dir)?;
     let name = node_name(options, stored.as_ref())?;
 
-    if options.node_name.is_none() && stored.is_none() {
+    if is_default_name(options, stored.as_ref()) {
         check_node_exists(records, &name)?;
     }
     Ok(name)
+}
+
+/// The hosts that would return by themselves, if the options ask for that.
+pub fn kept_members(options: &Options) -> Result<Option<KeptMembers>, OperatorError> {
+    let Some(request) = &options.keep_members else { return Ok(None) };
+    let nodes = Key::from(ResourceKey::prefix(Kind::Node, None));
+    let name = planned_name(options, &records(&options.file, |key| key.starts_with(&nodes))?)?;
+
+    request.check(&options.file, &options.data_dir, &name).map(Some)
 }
 
 /// Makes the data directory of a new one-node cluster. After an error the directory is unchanged.
@@ -67,6 +79,7 @@ pub fn restore(options: &Options) -> Result<Restored, OperatorError> {
     }
     // A damaged file is refused before the directory is created.
     snapshot_file::read(&options.file, |_| false)?;
+    let kept = kept_members(options)?;
     accept_seal_key(&options.data_dir)?;
     let data_dir = DataDir::open(&options.data_dir)?;
     let data_dir = data_dir.path();
@@ -82,13 +95,14 @@ pub fn restore(options: &Options) -> Result<Restored, OperatorError> {
         )
         .into());
     }
-    let is_default_name = options.node_name.is_none() && stored.is_none();
+    let is_default_name = is_default_name(options, stored.as_ref());
     let node_name = node_name(options, stored.as_ref())?;
     let predecessor = stored.as_ref().map(|stored| stored.member_id);
     let identity = match stored {
         Some(stored) => stored.into_new_cluster(node_name),
         None => NodeIdentity::founder(node_identity::new_cluster_id(), MemberId::random(), node_name),
     };
+    let identity = identity.with_recovered_from(kept.as_ref().map(|kept| kept.cluster.clone()));
     let plan = Plan {
         data_dir,
         identity: &identity,
@@ -96,12 +110,18 @@ pub fn restore(options: &Options) -> Result<Restored, OperatorError> {
         revision_jump: options.revision_jump,
         is_backup: true,
         is_default_name,
+        kept: kept.as_ref(),
     };
     let made = plan.run(&options.file, Staging::begin(data_dir)?)?;
 
     // The new store has higher revisions, so the node could take it for the successor of the one that it has enforced.
     files::remove(&data_dir.join(layout::DATAPLANE).join(REVISION_FILE))?;
     Ok(made)
+}
+
+/// Whether the snapshot must have a node with this name. On a new machine, the package has started a node under the host name.
+fn is_default_name(options: &Options, stored: Option<&NodeIdentity>) -> bool {
+    options.node_name.is_none() && (stored.is_none() || options.keep_members.is_some())
 }
 
 /// The name in the arguments, or that of the earlier node in the directory, or else the host name.

@@ -1,7 +1,7 @@
 //! Replaces the content of a data directory. After a crash it has either the old or the new content, never a mixture.
 //!
 //! ```text
-//! restoring/            the new content while it is built: store, wal, identity.json
+//! restoring/            the new content while it is built: store, wal, identity.json, and perhaps pki
 //! restoring/ready.json  the new content is complete and durable; from now on the replacement is always finished
 //! quarantine-<time>/    the old content; nothing is deleted
 //! ```
@@ -22,7 +22,8 @@ use crate::data_dir::layout;
 const READY: &str = "ready.json";
 
 /// New content, in the order in which it is moved. The identity must be last.
-const NEW: [&str; 4] = [layout::STORE, layout::WAL, layout::FORCE_NEW_CLUSTER_DONE, layout::IDENTITY];
+const NEW: [&str; 5] =
+    [layout::PKI, layout::STORE, layout::WAL, layout::FORCE_NEW_CLUSTER_DONE, layout::IDENTITY];
 
 /// Old content without a replacement: addresses, unfinished downloads and requests of the old member.
 const OLD: [&str; 5] =

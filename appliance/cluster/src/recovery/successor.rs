@@ -1,4 +1,4 @@
-//! After a recovery, the hosts that did not run it follow the recovered cluster without a command.
+//! After a recovery, or a restore that keeps the members, the other hosts follow the new cluster without a command.
 //!
 //! A node without a leader asks the members that it knows. If one of them says that its cluster was recovered from the cluster of
 //! this node, this node joins it with its certificate, and gets a copy of the data. The member must have a certificate for the
@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use appliance_consensus::transport::random_fraction;
 use appliance_dataplane::test_clock;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use crate::data_dir::node_identity::NodeIdentity;
 use crate::members::cluster_handle::ClusterHandle;
-use crate::recovery::{quorum_probe, reseed};
+use crate::recovery::quorum_probe::{self, Found};
+use crate::recovery::readmission;
 
 /// An election is much faster. A recovery takes longer.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -23,26 +24,45 @@ const INTERVAL: Duration = Duration::from_secs(10);
 /// Runs until the node stops.
 pub async fn run(cluster: ClusterHandle, identity: NodeIdentity) {
     let raft = cluster.records.raft();
+    let mut first_refusal = None;
+
     loop {
         let leader = raft.wait_status(|status| status.has_quorum());
-        let time_limit = LEADER_TIMEOUT.saturating_sub(test_clock::skipped("no-leader"));
-        match timeout(time_limit, leader).await {
+        let time_limit = match first_refusal {
+            Some(_) => Duration::ZERO,
+            None => LEADER_TIMEOUT.saturating_sub(test_clock::skipped("no-leader")),
+        };
+
+        let found = match timeout(time_limit, leader).await {
             Ok(None) => return,
-            Ok(Some(_)) => {}
-            Err(_) => {
-                // The cluster may still have a quorum that this node does not reach through the members that it follows.
-                if let Some(member) = quorum_probe::find_successor(&cluster.data_dir, &identity).await
-                    && quorum_probe::find_quorum(&cluster.data_dir, &identity).await.is_none()
-                {
-                    let reason = format!("{member} has recovered the cluster, and this node joins it");
-                    match reseed::request(&cluster.data_dir, &reason) {
-                        Ok(()) => return cluster.restart.request(reason),
-                        Err(error) => tracing::error!("cannot join the recovered cluster: {error}"),
-                    }
-                }
-                cluster.transport.pause_if_rejected().await;
+            Ok(Some(_)) => {
+                cluster.alarms.clear(readmission::ALARM);
+                Found::Nothing
             }
+            Err(_) => search(&cluster, &identity).await,
+        };
+
+        first_refusal =
+            matches!(found, Found::Refusal(_)).then(|| first_refusal.unwrap_or_else(Instant::now));
+        if readmission::follow(&cluster, found, "has recovered the cluster") {
+            return;
         }
-        sleep(INTERVAL.mul_f64(1.0 + random_fraction())).await;
+
+        if let Some(first_refusal) = first_refusal {
+            readmission::pause(first_refusal).await;
+        } else {
+            cluster.transport.pause_if_rejected().await;
+            readmission::sleep_unless_skipped(INTERVAL.mul_f64(1.0 + random_fraction())).await;
+        }
+    }
+}
+
+async fn search(cluster: &ClusterHandle, identity: &NodeIdentity) -> Found {
+    match quorum_probe::find_successor(&cluster.data_dir, identity).await {
+        // The cluster may still have a quorum that this node does not reach through the members that it follows.
+        Found::Member(_) if quorum_probe::find_quorum(&cluster.data_dir, identity).await.is_some() => {
+            Found::Nothing
+        }
+        found => found,
     }
 }

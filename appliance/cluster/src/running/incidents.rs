@@ -131,7 +131,8 @@ impl Observer<'_> {
                 Some(alarm.then(format!("; {name} then replaces the copy")))
             }
             Incident::Replaced { member, address } => {
-                Some(replaced_host::describe(&format!("the host at {address}"), &record_of(member)?.name))
+                let MemberRecord { name, restricted, .. } = record_of(member)?;
+                Some(replaced_host::describe(&format!("the host at {address}"), name, *restricted))
             }
             Incident::Rival(addresses) => Some(Message::from(format!(
                 "two machines run as {own}, and one of them has the address {}: find out which is the copy, {COPY_REMEDY}",

@@ -16,8 +16,8 @@ use time::format_description::well_known::Rfc3339;
 
 use crate::peers::own_addresses::only_loopback;
 use crate::records::{MemberId, MemberRecord};
-use crate::status::node_reports::{HostStatus, lost_changes_alarm};
-use crate::status::trust_notes;
+use crate::status::node_reports::HostStatus;
+use crate::status::{lost_changes, trust_notes};
 
 /// A member that has not reported for longer is not reachable. Members report every second, or with each tick if ticks are longer.
 pub fn reachable_within(tick: Duration) -> Duration {
@@ -41,6 +41,9 @@ pub struct QuorumStatus {
     /// Whether another node has joined in place of the one that asks.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_caller_replaced: bool,
+    /// Whether the node that asks is no member, but an operator has approved it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_caller_approved: bool,
 }
 
 impl QuorumStatus {
@@ -57,6 +60,7 @@ impl QuorumStatus {
             recovered_from,
             leader,
             is_caller_replaced,
+            is_caller_approved: false,
         }
     }
 }
@@ -129,7 +133,7 @@ impl StatusInputs<'_> {
         };
 
         status.add_alarms(&self.alarms);
-        status.add_alarms(lost_changes_alarm(self.records, self.hosts));
+        status.add_alarms(lost_changes::alarms(self.records, self.hosts));
         status.add_alarms(self.alarms_of_others());
         status.add_alarms(alarms_of_members);
 

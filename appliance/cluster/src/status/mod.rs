@@ -3,5 +3,6 @@
 pub mod alarms;
 pub mod cluster_status;
 pub mod disk_space;
+pub mod lost_changes;
 pub mod node_reports;
 pub mod trust_notes;

@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 
 use appliance_consensus::{NodeReport as ReceivedReport, Roles};
 use appliance_dataplane::policy::with_default_settings;
-use appliance_resources::host::state::{GapKind, HostState, lost_changes_message};
+use appliance_resources::host::state::{GapKind, HostState};
 use appliance_resources::{
-    AnyResource, EndpointReport, EndpointState, EnforcementState, Kind, LostChanges, Message, NodeReport,
-    NodeReportStatus, ObjectMeta, Refusal, ResourceKey,
+    AnyResource, EndpointReport, EndpointState, EnforcementState, Kind, LostChanges, LostRules, Message,
+    NodeReport, NodeReportStatus, ObjectMeta, Refusal, ResourceKey,
 };
 use appliance_storage::{
     ClusterId, Command, HistoryBounds, Key, NewCluster, Op, Outcome, Reader, Revision, Store, StoreOptions,
@@ -41,9 +41,6 @@ const BATCH_MAX: usize = 256;
 
 /// The size of the reports in one transaction, well below the limit of the store.
 const BATCH_BYTES_MAX: usize = 1024 * 1024;
-
-/// Hosts that an alarm names.
-const NAMED_HOSTS_MAX: usize = 10;
 
 /// How often the reports of removed nodes are deleted.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(10);
@@ -80,6 +77,8 @@ pub struct HostStatus {
     pub host_state: Option<HostState>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_changes: Option<Box<LostChanges>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_rules: Option<Box<LostRules>>,
     /// The ids of the members for which the node has recently seen two machines.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub contested_members: Vec<String>,
@@ -106,25 +105,6 @@ pub fn refused_keys(refusals: &[Refusal], endpoints: &[EndpointReport]) -> Vec<S
     refused.chain(failed).collect()
 }
 
-/// The alarm about the members that keep their last rules because the cluster has lost changes.
-pub fn lost_changes_alarm(
-    members: &[MemberRecord],
-    hosts: &BTreeMap<MemberId, HostStatus>,
-) -> Option<Message> {
-    let holds = |member: &&MemberRecord| {
-        let lost = hosts.get(&member.id).and_then(|host| host.lost_changes.as_ref());
-        lost.is_some_and(|lost| member.resumed != Some(lost.last_change))
-    };
-    let mut names: Vec<String> = members.iter().filter(holds).map(|member| member.name.clone()).collect();
-    names.sort_unstable();
-
-    if names.len() > NAMED_HOSTS_MAX {
-        let others = names.split_off(NAMED_HOSTS_MAX - 1).len();
-        names.push(format!("and {others} more hosts"));
-    }
-    (!names.is_empty()).then(|| lost_changes_message(&names.join(", ")))
-}
-
 /// The last report of a node.
 struct LatestReport {
     state: EnforcementState,
@@ -133,6 +113,7 @@ struct LatestReport {
     alarm_parts: Vec<Message>,
     host_state: Option<HostState>,
     lost_changes: Option<Box<LostChanges>>,
+    lost_rules: Option<Box<LostRules>>,
     contested_members: Vec<String>,
     refused: Vec<String>,
     /// A [`NodeReportStatus`].
@@ -273,6 +254,7 @@ impl NodeReports {
             alarm_parts: report.alarm_parts.clone(),
             host_state: report.current_host_state(),
             lost_changes: report.lost_changes.clone(),
+            lost_rules: report.lost_rules.clone(),
             contested_members: report.contested_members.clone(),
             refused: report.refused.clone(),
             connected: report.disconnected_since().is_none(),
@@ -375,6 +357,7 @@ impl NodeReports {
                     alarm_parts,
                     host_state,
                     lost_changes,
+                    lost_rules,
                     contested_members,
                     refusals,
                     endpoints,
@@ -395,6 +378,7 @@ impl NodeReports {
                             alarm_parts,
                             host_state,
                             lost_changes,
+                            lost_rules,
                             contested_members,
                             refused: refused_keys(&refusals, &endpoints),
                             status,

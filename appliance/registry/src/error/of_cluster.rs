@@ -38,6 +38,9 @@ impl From<IssuerError> for ApiError {
 impl From<RequestError> for ApiError {
     fn from(error: RequestError) -> ApiError {
         match error {
+            RequestError::Refused { reason, can_be_approved: true, .. } => {
+                ApiError::new(403, Some(Reason::AlreadyExists), reason)
+            }
             RequestError::Refused { reason, .. } => ApiError::new(403, Some(Reason::Forbidden), reason),
             RequestError::Records(error) => error.into(),
             // The client can try another node.

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use appliance_analysis::evaluator::Changes;
-use appliance_cluster::join::protection::{JoiningHost, Protection, Protector, node_of};
+use appliance_cluster::join::protection::{JoiningHost, Protection, Protector, TokenEffect, node_of};
 use appliance_cluster::join::refusal::JoinRefusal;
 use appliance_cluster::records::{MemberRecord, author};
 use appliance_planner::handover::merge;
@@ -149,8 +149,15 @@ impl Write<'_> {
         guard.begin()?;
         let source = StoreSource::new(self.registry)?;
         let now = prepared::now(self.registry.reader());
-        let protect = request::token_protection(&host.protect)?;
-        let planned = protect::join(&source, node_of(&host.member), protect, &host.ssh_ports, now)?;
+        let planned = match &host.effect {
+            TokenEffect::Protects(token) => {
+                let protect = request::token_protection(token)?;
+                protect::join(&source, node_of(&host.member), protect, &host.ssh_ports, now)?
+            }
+            TokenEffect::KeepsProtection => {
+                protect::add_ssh_ports(&source, &host.member.name, &host.ssh_ports, usize::MAX)?
+            }
+        };
         let mut plan = self.plan_join(&host.member, &planned, &source)?;
         guard.check(&mut plan).await?;
         guard.warn();

@@ -1,7 +1,7 @@
 //! `/cluster/members/…` and `/cluster/leader`: promotes, demotes, removes and replaces members, and transfers the leadership.
 
 use appliance_cluster::address::parse_node_name;
-use appliance_cluster::join::replacement;
+use appliance_cluster::join::replacement::{self, APPROVAL_HOURS};
 use appliance_cluster::members::membership::{self, MemberRef};
 use appliance_cluster::records::{MemberId, MemberRecord};
 use appliance_protocol::members::{
@@ -77,7 +77,9 @@ pub(crate) async fn replace(api: &Api, call: &Call<'_>, name: &str, body: &Bytes
             .then("With the settings join and token, it joins within five minutes. Otherwise repeat ")
             .mention("join")
             .then(" there.");
-    Ok(response::json(StatusCode::OK, &Done::new(message)))
+
+    let end = format!("this approval ends in {APPROVAL_HOURS} hours, unless the host has joined by then");
+    Ok(response::warn(response::json(StatusCode::OK, &Done::new(message)), &[end]))
 }
 
 /// Two devices from one image can have the same name, and the first one must not lose its place to the second.

@@ -37,7 +37,7 @@ mod unapplied_token;
 
 use appliance_cluster::records::author::Provenance;
 use appliance_cluster::records::record_store::{self, TxnResult};
-use appliance_cluster::records::{self, reported_addresses};
+use appliance_cluster::records::{self, TokenRecord, reported_addresses, retired_tokens};
 use appliance_protocol::credentials::List;
 use appliance_registry::error::{ApiError, unavailable};
 use appliance_resources::{Message, Reason, Status};
@@ -82,14 +82,18 @@ pub(crate) async fn respond<B: RequestBody>(
         ClusterTarget::ListTokens => list_records(api, records::TOKENS, tokens::info).await,
         ClusterTarget::CreateToken => tokens::create(api, call, &body).await,
         ClusterTarget::RevokeToken(id) => {
-            revoke(api, call, records::token_key(id), &format!("token {id}")).await
+            let key = records::token_key(id);
+            let token = api.cluster().records.get::<TokenRecord>(&key).await?;
+            let then = token.map(|token| retired_tokens::revoke(&token.value)).transpose()?;
+            revoke(api, call, key, then.into_iter().flatten().collect(), &format!("token {id}")).await
         }
         ClusterTarget::Authority => ca::get(api).await,
         ClusterTarget::RotateAuthority => ca::rotate(api, call, &body).await,
         ClusterTarget::ListCredentials => list_records(api, records::CREDENTIALS, credentials::info).await,
         ClusterTarget::CreateCredential => credentials::create(api, call, &body).await,
         ClusterTarget::RevokeCredential(id) => {
-            revoke(api, call, records::credential_key(id), &format!("credential {id}")).await
+            let key = records::credential_key(id);
+            revoke(api, call, key.clone(), vec![Op::Delete { key }], &format!("credential {id}")).await
         }
         ClusterTarget::RevokeCredentials => credentials::revoke_several(api, call, &body).await,
         ClusterTarget::Status => status::get(api, call).await,
@@ -161,9 +165,8 @@ async fn create_record<T: Serialize>(
     }
 }
 
-/// Deletes the record of a token or credential. `name` is for the response.
-async fn revoke(api: &Api, call: &Call<'_>, key: Key, name: &str) -> Answer {
-    let then = vec![Op::Delete { key: key.clone() }];
+/// Revokes the token or the credential at `key` with the writes `then`. `name` is for the response.
+async fn revoke(api: &Api, call: &Call<'_>, key: Key, then: Vec<Op>, name: &str) -> Answer {
     match api
         .cluster()
         .records

@@ -1,14 +1,17 @@
 //! `POST /cluster/resume`: the hosts that keep their last rules, because the cluster has lost changes, follow the cluster again.
 //!
 //! A host is first protected again if the cluster has lost its protection too. Only then does its record tell it to go on.
+//! The same record ends the report of a host that has followed by itself, and has lost rules.
 
 use appliance_cluster::members::membership::{self, MemberRef};
 use appliance_cluster::records::{MemberRecord, record_store};
+use appliance_cluster::status::lost_changes;
+use appliance_cluster::status::node_reports::HostStatus;
 use appliance_protocol::members::{Done, Resume, ResumePreview};
 use appliance_registry::error::{ApiError, unavailable};
 use appliance_resources::protection::{FORWARD, OUTGOING};
 use appliance_resources::text::printable;
-use appliance_resources::{KeptProtection, LostChanges, Message};
+use appliance_resources::{KeptProtection, LostChanges, LostRules, Message};
 use appliance_storage::Author;
 use bytes::Bytes;
 use http::StatusCode;
@@ -21,12 +24,26 @@ use crate::{host_reports, response};
 
 pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let Resume { dry_run, only } = decode(body)?;
-    let held = held_hosts(api).await?;
+    let reports = reports(api).await?;
+    let losses = losses(&reports);
+    let held = held(reports);
+
     if dry_run {
-        return Ok(response::json(StatusCode::OK, &preview(&held)));
+        let mut preview = preview(&held);
+        preview.has_lost_rules = !losses.is_empty();
+        preview.awaited = awaited(api)?;
+        return Ok(response::json(StatusCode::OK, &preview));
     }
 
     let mut lines = Vec::new();
+    for (member, LostRules { last_change, allowed, .. }) in losses {
+        membership::resume(api.cluster(), &author(call)?, &member, last_change).await?;
+        lines.push(
+            Message::from(format!("{} gives up its lost rules, which allowed {allowed}.", member.name))
+                .printable(),
+        );
+    }
+
     let mut has_failed = false;
     for (member, lost) in held {
         if only.as_ref().is_some_and(|agreed| !agreed.contains(&member.name)) {
@@ -57,15 +74,44 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
 
 /// The hosts that keep their last rules, in the order of their names. Each has only the protection that the cluster would put back.
 pub(super) async fn held_hosts(api: &Api) -> Result<Vec<(MemberRecord, LostChanges)>, ApiError> {
+    Ok(held(reports(api).await?))
+}
+
+/// The members that have a report, with that report.
+async fn reports(api: &Api) -> Result<Vec<(MemberRecord, HostStatus)>, ApiError> {
     let cluster = api.cluster();
     cluster.records.catch_up().await?;
     let mut reports = host_reports::of_leader(cluster)
         .await?
         .ok_or_else(|| unavailable("the leader does not answer, so nothing was changed; try again"))?;
 
+    let mut members = cluster.records.members_local()?;
+    members.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(members
+        .into_iter()
+        .filter_map(|member| reports.remove(&member.id).map(|report| (member, report)))
+        .collect())
+}
+
+fn losses(reports: &[(MemberRecord, HostStatus)]) -> Vec<(MemberRef, LostRules)> {
+    let loss = |(member, report): &(MemberRecord, HostStatus)| {
+        Some((MemberRef::from(member), lost_changes::unaccepted_loss(member, report)?.clone()))
+    };
+
+    reports.iter().filter_map(loss).collect()
+}
+
+/// The names of the hosts that may still return by themselves.
+fn awaited(api: &Api) -> Result<Vec<String>, ApiError> {
+    let absent =
+        if api.cluster().is_restored()? { api.cluster().records.absent_local()? } else { Vec::new() };
+
+    Ok(absent.into_iter().map(|host| host.value.name).collect())
+}
+
+fn held(reports: Vec<(MemberRecord, HostStatus)>) -> Vec<(MemberRecord, LostChanges)> {
     let mut held = Vec::new();
-    for member in cluster.records.members_local()? {
-        let lost = reports.remove(&member.id).and_then(|report| report.lost_changes);
+    for (member, HostStatus { lost_changes: lost, .. }) in reports {
         let Some(mut lost) = lost.filter(|lost| member.resumed != Some(lost.last_change)) else { continue };
 
         // Other labels could open ports of other hosts to a restricted one.
@@ -77,8 +123,7 @@ pub(super) async fn held_hosts(api: &Api) -> Result<Vec<(MemberRecord, LostChang
         held.push((member, *lost));
     }
 
-    held.sort_by(|(left, _), (right, _)| left.name.cmp(&right.name));
-    Ok(held)
+    held
 }
 
 fn preview(held: &[(MemberRecord, LostChanges)]) -> ResumePreview {

@@ -5,21 +5,24 @@ use std::collections::BTreeMap;
 
 use appliance_agent::host_state::LocalHost;
 use appliance_analysis::words;
+use appliance_cluster::access::caller::Caller;
 use appliance_cluster::access::role::Role;
+use appliance_cluster::join::returning::ReturningHost;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::peers::peers_file::{self, MemberAddresses};
 use appliance_cluster::records::feature_level::{self, REPLICAS};
-use appliance_cluster::recovery::replaced_host;
+use appliance_cluster::recovery::{quorum_probe, replaced_host};
 use appliance_cluster::status::cluster_status::{QuorumStatus, StatusInputs};
 use appliance_cluster::status::node_reports::HostStatus;
-use appliance_consensus::transport::OutboundState;
+use appliance_cluster::status::trust_notes;
+use appliance_consensus::transport::{OutboundState, member_cluster};
 use appliance_protocol::status::{ClusterStatus, History};
 use appliance_registry::error::{ApiError, unavailable};
 use appliance_registry::history::Usage;
 use appliance_registry::{expired_protection, stored};
 use appliance_resources::host::drop_problem::{DROP_PROBLEMS_MAX, DropProblem};
 use appliance_resources::host::state::expired_trial_message;
-use appliance_resources::{Kind, Message, NodeReport, NodeReportStatus, ResourceKey};
+use appliance_resources::{Kind, Message, NodeReport, NodeReportStatus, ResourceKey, protection};
 use appliance_storage::Key;
 use http::StatusCode;
 
@@ -36,14 +39,13 @@ pub(crate) async fn get(api: &Api, call: &Call<'_>) -> Answer {
     let mut status = status(api).await?;
     match call.caller.role() {
         Some(Role::Node(name) | Role::Restricted(name)) => {
-            let cluster = api.cluster();
-            let is_replaced = replaced_host::check_caller(cluster, call.caller, name)?;
-            Ok(json(StatusCode::OK, &QuorumStatus::new(status, cluster.recovered_from.clone(), is_replaced)))
+            Ok(json(StatusCode::OK, &for_node(api.cluster(), call.caller, name, status)?))
         }
         _ => {
             add_own_state(api, &mut status);
             add_titles_of_rules(api, &mut status);
             add_expired_protections(api, &mut status)?;
+            add_missing_hosts(api.cluster(), &mut status)?;
             status.quorum_site = quorum_site::find(api.registry.reader(), &status)?;
             let Usage { bytes, limit_bytes, oldest_revision, oldest_time, complete_revision } =
                 api.registry.history().usage()?;
@@ -58,6 +60,53 @@ pub(crate) async fn get(api: &Api, call: &Call<'_>) -> Answer {
     }
 }
 
+fn for_node(
+    cluster: &ClusterHandle,
+    caller: &Caller,
+    name: &str,
+    status: ClusterStatus,
+) -> Result<QuorumStatus, ApiError> {
+    // The authentication has accepted the certificate, so this cluster takes over the hosts of the one that it names.
+    let of_caller = caller.member.as_deref().and_then(member_cluster).map(|number| format!("{number:032x}"));
+    let recovered_from = of_caller.filter(|id| *id != cluster.cluster_id).or(cluster.recovered_from.clone());
+
+    let is_caller_approved = ReturningHost::of_caller(cluster, caller)?.is_some();
+    let is_replaced = !is_caller_approved && replaced_host::check_caller(cluster, caller, name)?;
+    Ok(QuorumStatus { is_caller_approved, ..QuorumStatus::new(status, recovered_from, is_replaced) })
+}
+
+/// Tells a host with an old certificate how it can be admitted, and raises an alarm for it. A removed host must ask for that.
+pub(crate) fn refuse_returning_host(api: &Api, call: &Call<'_>) -> Result<Option<ApiError>, ApiError> {
+    let cluster = api.cluster();
+    let Some(host) = ReturningHost::of_caller(cluster, call.caller)? else { return Ok(None) };
+    if host.cluster == cluster.cluster_id && call.query != quorum_probe::RETURNING {
+        return Ok(None);
+    }
+
+    Ok(Some(api.join_service.refuse(&host, call.caller)?.into()))
+}
+
+/// Adds what the advice about the hosts that are no members needs, and an alarm for those that a restore waits for.
+fn add_missing_hosts(cluster: &ClusterHandle, status: &mut ClusterStatus) -> Result<(), ApiError> {
+    let store = &cluster.records;
+    for (name, tombstone) in store.last_removed_local()? {
+        let is_protected = store.reader().contains(&Key::from(protection::endpoint_key(&name).path()));
+        if is_protected && tombstone.value.was_restricted() && status.member(&name).is_none() {
+            status.removed_restricted.push(name);
+        }
+    }
+
+    status.keeps_members = !status.not_returned.is_empty() && cluster.is_restored()?;
+    if status.keeps_members {
+        let names = trust_notes::names(status.not_returned.iter().map(|host| &host.name)).unwrap_or_default();
+        let alarm = Message::from(format!("these hosts have not returned since the restore, and keep their last rules: {names}. "))
+            .then("Each joins by itself when it runs and reaches this cluster at the old address. Only if one will never return: ")
+            .ctl("member remove NAME --purge");
+        status.add_alarms([alarm]);
+    }
+    Ok(())
+}
+
 /// This node knows the state of its own host also without a leader, which has the reports.
 fn add_own_state(api: &Api, status: &mut ClusterStatus) {
     let report = api.options.report.borrow().clone();
@@ -65,6 +114,7 @@ fn add_own_state(api: &Api, status: &mut ClusterStatus) {
     if let Some(own) = status.members.iter_mut().find(|member| member.id == status.node) {
         // A removed node may have lost its record.
         own.name.clone_from(&api.cluster().node_name);
+        own.restricted |= api.cluster().removed && api.cluster().restricted;
         own.host_state = Some(host.state(api.registry.raft(), &api.options.traffic.drop_problems));
     }
 }

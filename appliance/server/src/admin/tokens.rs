@@ -137,6 +137,7 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         ephemeral_seconds: request.ephemeral_seconds,
         ca: issuer,
         origin: call.caller.provenance.origin,
+        revoked: false,
         other: Other::new(),
     };
     let mut action =

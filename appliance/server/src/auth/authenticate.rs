@@ -136,13 +136,20 @@ pub(crate) fn caller_of_connection(
     connected: Instant,
 ) -> Caller {
     let certificate = certificates.and_then(<[_]>::first).and_then(|der| Certificate::from_der(der).ok());
+    let identity = identity(certificates);
+    let role = match &identity {
+        Identity::User { role, .. } => Some(role.clone()),
+        Identity::Anonymous => None,
+    };
+
     Caller {
-        identity: identity(certificates),
+        identity,
         address,
         member: certificate.as_ref().and_then(|certificate| certificate.uris.first().cloned()),
         proof: certificate.map_or(Proof::Connection, |certificate| Proof::Certificate {
             ends: certificate.not_after,
             anchor: certificate.anchor,
+            role,
         }),
         provenance: Provenance::default(),
         connected,
@@ -207,8 +214,10 @@ mod tests {
     async fn clock_in_1970_does_not_accept_an_expired_certificate() {
         let api = crate::harness::Harness::start().await;
         let is_valid_in_1970 = |ends| {
-            let caller =
-                Caller { proof: Proof::Certificate { ends, anchor: Anchor::FIRST }, ..api.caller().clone() };
+            let caller = Caller {
+                proof: Proof::Certificate { ends, anchor: Anchor::FIRST, role: None },
+                ..api.caller().clone()
+            };
             is_valid(&api.cluster, &caller, OffsetDateTime::UNIX_EPOCH)
         };
         let (now, day) = (OffsetDateTime::now_utc(), time::Duration::DAY);

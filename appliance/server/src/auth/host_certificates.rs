@@ -4,12 +4,11 @@
 //! member, its old certificates stay valid: the host may have to repeat its request to join, and kubeconfigs are copied.
 
 use appliance_cluster::access::role::Role;
-use appliance_cluster::data_dir::node_identity::cluster_number;
+use appliance_cluster::join::returning::ReturningHost;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::records::author::Provenance;
 use appliance_cluster::records::record_store::{RecordStore, RecordStoreError};
 use appliance_cluster::records::{self, MemberId, MemberRecord, RemovedRecord};
-use appliance_consensus::transport::member_cluster;
 
 /// Upper limit for successive replacements of a member.
 const REPLACEMENTS_MAX: usize = 64;
@@ -20,9 +19,19 @@ type Checked<T> = Result<Option<T>, RecordStoreError>;
 /// The role of a node. Its record can restrict it, whatever its certificate says.
 pub(super) fn of_node(cluster: &ClusterHandle, role: Role, uri: Option<&str>) -> Checked<(Role, Provenance)> {
     let (Role::Node(name) | Role::Restricted(name)) = &role else { return Ok(None) };
+
+    // An approved host may ask for the status and join. Its further rights come with its new certificate.
+    if let Some(uri) = uri
+        && let Some(host) = ReturningHost::find(cluster, &role, uri)?
+    {
+        return Ok(host
+            .approval
+            .map(|_| (Role::Restricted(name.clone()), Provenance::of_member(host.id, name))));
+    }
+
     let id = match uri {
         // After a restore, the records cannot tell whether the host was removed later.
-        Some(uri) if !is_of_known_cluster(cluster, uri) => None,
+        Some(uri) if !cluster.takes_hosts_of(uri)? => None,
         Some(uri) => records::member_of_uri(uri),
         None if matches!(role, Role::Restricted(_)) => None,
         None => return of_first_versions(cluster, name),
@@ -57,11 +66,6 @@ pub(super) fn of_admin(cluster: &ClusterHandle, uri: &str, generation: u32) -> C
     let is_valid =
         generations.first() == Some(&generation) && generations.iter().skip(1).all(|later| *later == 0);
     Ok(is_valid.then(|| Provenance::of_member(id, &name)))
-}
-
-fn is_of_known_cluster(cluster: &ClusterHandle, uri: &str) -> bool {
-    let known = std::iter::once(&cluster.cluster_id).chain(&cluster.recovered_from);
-    member_cluster(uri).is_some_and(|named| known.filter_map(|id| cluster_number(id)).any(|id| id == named))
 }
 
 /// The id that the host of a member has now, and the last `admin_generation` of each id before it. `None` if the host was removed.

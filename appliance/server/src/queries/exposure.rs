@@ -15,8 +15,8 @@ use appliance_analysis::tracer::Tracer;
 use appliance_cluster::data_dir::left_open;
 use appliance_cluster::peers::entry::Entry;
 use appliance_cluster::records::MemberRecord;
-use appliance_cluster::recovery::{lost_data, periodic_snapshots, replaced_host};
-use appliance_cluster::status::node_reports::lost_changes_alarm;
+use appliance_cluster::recovery::{lost_data, periodic_snapshots, readmission, replaced_host};
+use appliance_cluster::status::lost_changes;
 use appliance_lists::ages;
 use appliance_protocol::queries::exposure::{ExposureStatus, OpenTrial};
 use appliance_registry::error::ApiError;
@@ -175,7 +175,7 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
     {
         host.alarms.extend(others_with_lost_changes(api)?);
         host.alarms.extend(api.cluster().entry.as_ref().and_then(Entry::refusal).map(Message::from));
-        for alarm in [lost_data::ALARM, periodic_snapshots::ALARM, replaced_host::ALARM] {
+        for alarm in [lost_data::ALARM, periodic_snapshots::ALARM, readmission::ALARM, replaced_host::ALARM] {
             host.alarms.extend(api.cluster().alarms.messages_of(alarm));
         }
     }
@@ -217,15 +217,15 @@ fn without_view_fields(mut status: ExposureStatus) -> ExposureStatus {
 }
 
 /// On a reverted server, nothing about its own host shows what has happened. Only a leader has the reports of the others at hand.
-fn others_with_lost_changes(api: &Api) -> Result<Option<Message>, ApiError> {
+fn others_with_lost_changes(api: &Api) -> Result<Vec<Message>, ApiError> {
     let cluster = api.cluster();
     if !cluster.records.raft().status().is_leader() {
-        return Ok(None);
+        return Ok(Vec::new());
     }
 
     let mut others = cluster.records.members_local()?;
     others.retain(|member| member.id != cluster.member);
-    Ok(lost_changes_alarm(&others, &cluster.reports.hosts()))
+    Ok(lost_changes::alarms(&others, &cluster.reports.hosts()))
 }
 
 /// The named members, or all. Without either, this one.

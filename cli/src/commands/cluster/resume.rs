@@ -4,6 +4,7 @@ use appliance_protocol::admin_plan::AdminChange;
 use appliance_protocol::members::{Resume, ResumePreview};
 use appliance_protocol::path;
 use appliance_resources::Message;
+use appliance_resources::name_list::{NAMED_MAX, first_names};
 
 use super::{post, print_message};
 use crate::client::route::DryRunOnly;
@@ -19,7 +20,13 @@ pub(crate) async fn run(yes: bool, env: &mut Environment) -> Result<ExitStatus, 
     let preview = post(&client, &DryRunOnly, path::RESUME, &Resume::default()).await?;
     let preview: ResumePreview = decode(&preview)?;
     let hosts = preview.hosts();
-    if hosts.is_empty() {
+    if !preview.awaited.is_empty() {
+        let names = first_names(&preview.awaited, NAMED_MAX);
+        env.console.warn(format!(
+            "this command does not cover the hosts that have not returned since the restore: {names}"
+        ));
+    }
+    if hosts.is_empty() && !preview.has_lost_rules {
         env.console.out(&format!("{NOTHING_TO_DO}\n"));
         return Ok(ExitStatus::Success);
     }
@@ -40,7 +47,9 @@ pub(crate) async fn run(yes: bool, env: &mut Environment) -> Result<ExitStatus, 
             .then("but each rule and block that the cluster has lost ends. ")
             .mention("export")
             .then(" shows the rules that the cluster has.");
-    let checked = untried.pass(env, Consent::always(yes, question))?;
+    // The end of a report about lost rules changes no rule.
+    let consent = if hosts.is_empty() { Consent::Given } else { Consent::always(yes, question) };
+    let checked = untried.pass(env, consent)?;
 
     // Another host can report while a person reads the plan.
     let only = (preview.can_select && !yes).then(|| hosts.into_iter().map(str::to_owned).collect());

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use appliance_protocol::path;
+use appliance_protocol::snapshot::Restored;
 use appliance_resources::FailureCause;
 use serde_json::{Value, json};
 
@@ -16,7 +17,11 @@ use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object::text;
 use crate::views;
+use crate::views::snapshot::SECOND_FILE;
 use crate::write::gate::{Consent, Untried};
+
+const ADMISSION: &str = "Each of these hosts will be admitted with the certificate that it has. Use --leave-out for each that was \
+                         stolen, removed or restricted after the snapshot.";
 
 pub(crate) async fn run(verb: Snapshot, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     match verb {
@@ -33,6 +38,7 @@ async fn save(args: &SnapshotSave, env: &mut Environment) -> Result<ExitStatus, 
         let saved = client.download(&path, &mut std::io::stdout().lock()).await.map_err(save_error)?;
         // The snapshot is on standard output, so the message goes to standard error.
         env.console.err(format!("revision {}, {} bytes, verified\n", saved.revision, saved.bytes));
+        env.console.err(format!("{SECOND_FILE}\n"));
         return Ok(ExitStatus::Success);
     }
     let mut file = AtomicFile::create(&args.file, args.force)?;
@@ -42,7 +48,10 @@ async fn save(args: &SnapshotSave, env: &mut Environment) -> Result<ExitStatus, 
 
     match env.console.screen() {
         Some(screen) => env.console.show(views::snapshot::saved(screen, &path.to_string(), bytes)),
-        None => env.console.out(&format!("Saved {path}: revision {revision}, {bytes} bytes, verified.\n")),
+        None => {
+            env.console.out(&format!("Saved {path}: revision {revision}, {bytes} bytes, verified.\n"));
+            env.console.err(format!("{SECOND_FILE}\n"));
+        }
     }
     Ok(ExitStatus::Success)
 }
@@ -78,15 +87,25 @@ fn status(args: &SnapshotStatus, env: &mut Environment) -> Result<ExitStatus, Co
 async fn restore(args: SnapshotRestore, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let output = args.format.output;
     let directory = args.data_dir.display().to_string();
-    let SnapshotRestore { file, data_dir, node_name, revision_jump, yes, format: _ } = args;
-    let arguments = RestoreArgs { file, data_dir, node_name, revision_jump };
+    let SnapshotRestore { file, data_dir, node_name, keep_members, leave_out, revision_jump, yes, format: _ } =
+        args;
+    let arguments =
+        RestoreArgs { file, data_dir, node_name, revision_jump, seal_key: keep_members, leave_out };
+    let kept_hosts = (env.offline.kept_hosts)(arguments.clone())?;
 
     // With another format, standard output has only the result.
     if output != OutputFormat::Table {
         env.console.screens.out = None;
     }
     let untried = Untried::of_stopped_node(env, StoppedChange::Restore(arguments.clone())).await;
-    let checked = untried.pass(env, Consent::if_dangerous(yes))?;
+    let consent = match &kept_hosts {
+        Some(hosts) => {
+            env.console.err(views::snapshot::kept_hosts(hosts));
+            Consent::always(yes, ADMISSION)
+        }
+        None => Consent::if_dangerous(yes),
+    };
+    let checked = untried.pass(env, consent)?;
 
     let progress = env.console.progress();
     let activity = progress.begin(format_args!("restoring {}", arguments.file.display()));
@@ -96,7 +115,7 @@ async fn restore(args: SnapshotRestore, env: &mut Environment) -> Result<ExitSta
     drop(activity);
 
     let mut result = json!(made);
-    let details = fields(&result);
+    let details = fields(&json!(Restored { kept_hosts: None, ..made.clone() }));
     if let Some(warning) = warning {
         result["warnings"] = json!([warning.to_string()]);
         env.console.warn(warning);
@@ -106,13 +125,12 @@ async fn restore(args: SnapshotRestore, env: &mut Environment) -> Result<ExitSta
         return Ok(ExitStatus::Success);
     }
 
-    env.console.out(&render(output, &result, |_| {
-        format!(
-            "{details}Start this host with --data-dir {directory}, then join the others, each after `appliance \
-             reset`:\n  \
-             appliance ctl token create\n"
-        )
-    }));
+    let next = match kept_hosts {
+        Some(_) => "and wait a minute for the others:\n  appliance ctl cluster check",
+        None => "then join the others, each after `appliance reset`:\n  appliance ctl token create",
+    };
+    let text = format!("{details}Start this host with --data-dir {directory}, {next}\n");
+    env.console.out(&render(output, &result, |_| text));
     Ok(ExitStatus::Success)
 }
 

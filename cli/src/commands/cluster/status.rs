@@ -156,8 +156,15 @@ async fn read_reports(client: &Client, status: &ClusterStatus) -> (Vec<Report>, 
         }
     };
     let mut refused = not_enforced(&reports);
-    refused.extend(unreported_endpoints(object::items(&endpoints), &status.members));
-    (reports, limited(node_reports::lines(&refused)))
+    let mut endpoints = object::items(&endpoints).to_vec();
+
+    // One alarm names all hosts that return by themselves.
+    let is_awaited =
+        |node: &str| status.keeps_members && status.not_returned.iter().any(|host| host.name == node);
+    endpoints.retain(|endpoint| !is_awaited(node_reports::node_of(endpoint)));
+
+    refused.extend(unreported_endpoints(&endpoints, &status.members));
+    (reports, limited(node_reports::lines(&refused, status)))
 }
 
 fn limited(lines: impl IntoIterator<Item = impl Into<Message>>) -> Vec<Message> {

@@ -1,0 +1,114 @@
+//! Hosts that come back with a certificate of the cluster's CA, but are no members.
+//!
+//! The cluster has removed such a host, or was restored from a snapshot that lacks it. The certificate cannot tell whether the host was
+//! stolen meanwhile, so it has no rights until an operator approves it ([`replacement`]). The host then joins as a new member.
+
+use appliance_consensus::transport::member_cluster;
+use appliance_resources::Message;
+
+use crate::access::caller::{Caller, Proof};
+use crate::access::role::Role;
+use crate::join::refusal::JoinRefusal;
+use crate::join::replacement;
+use crate::members::cluster_handle::ClusterHandle;
+use crate::records::record_store::{RecordStoreError, Versioned};
+use crate::records::{self, MemberId, RemovedRecord};
+
+/// A host that can become a member only with an approval.
+pub struct ReturningHost {
+    /// The member in its certificate.
+    pub id: MemberId,
+    pub name: String,
+    /// The id of the cluster in its certificate.
+    pub cluster: String,
+    has_restricted_certificate: bool,
+    /// `None` if the snapshot lacks the host.
+    pub(crate) tombstone: Option<Versioned<RemovedRecord>>,
+    pub approval: Option<Versioned<String>>,
+}
+
+impl ReturningHost {
+    /// The client of a request, if it is such a host. A host that was reported as stolen is none.
+    pub fn of_caller(
+        cluster: &ClusterHandle,
+        caller: &Caller,
+    ) -> Result<Option<ReturningHost>, RecordStoreError> {
+        match (&caller.proof, &caller.member) {
+            (Proof::Certificate { role: Some(role), .. }, Some(uri)) => {
+                ReturningHost::find(cluster, role, uri)
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// The same for the role and the URI in a certificate.
+    pub fn find(
+        cluster: &ClusterHandle,
+        role: &Role,
+        uri: &str,
+    ) -> Result<Option<ReturningHost>, RecordStoreError> {
+        let (Role::Node(name) | Role::Restricted(name)) = role else { return Ok(None) };
+        let (Some(id), Some(number)) = (records::member_of_uri(uri), member_cluster(uri)) else {
+            return Ok(None);
+        };
+        let of_cluster = format!("{number:032x}");
+
+        let tombstone = cluster.records.get_local::<RemovedRecord>(&records::removed_key(id))?;
+        let needs_approval = match &tombstone {
+            Some(Versioned { value, .. }) => value.successor.is_none() && !value.stolen,
+            None if of_cluster == cluster.cluster_id => false,
+            None => cluster.is_restored()? && cluster.records.host_local(id)?.is_none(),
+        };
+        if !needs_approval || !cluster.takes_hosts_of(uri)? {
+            return Ok(None);
+        }
+
+        Ok(Some(ReturningHost {
+            id,
+            name: name.clone(),
+            cluster: of_cluster,
+            has_restricted_certificate: matches!(role, Role::Restricted(_)),
+            tombstone,
+            approval: replacement::approval_of(&cluster.records, name, &fingerprint(name, id))?,
+        }))
+    }
+
+    /// Only a record of this cluster shows that an operator trusts the host. Its certificate may be older than a restriction.
+    pub(crate) fn is_restricted(&self) -> bool {
+        self.has_restricted_certificate
+            || self.tombstone.as_ref().is_none_or(|tombstone| tombstone.value.was_restricted())
+    }
+
+    /// Whether the host is known never to have had the key of the CA, or the certificate of a server.
+    pub(crate) fn was_always_restricted(&self) -> bool {
+        self.tombstone.as_ref().map_or(self.has_restricted_certificate, |old| old.value.always_restricted)
+    }
+
+    /// Why the host may not join, and what would let it.
+    pub(crate) fn refusal(&self, cluster: &ClusterHandle) -> Result<JoinRefusal, RecordStoreError> {
+        let name = &self.name;
+        let cause = match &self.tombstone {
+            Some(_) => format!("the cluster has removed {name}, which keeps its last rules"),
+            None => format!(
+                "the cluster was restored from a snapshot that lacks this {name}, which keeps its last rules"
+            ),
+        };
+
+        let remedy = if cluster.records.reader().contains(&records::name_key(name)) {
+            Message::from(
+                ". Another host has its name now, so switch it off, or let it join under a new name after: ",
+            )
+            .shell("appliance reset")
+        } else {
+            let rights = if self.is_restricted() { " as a restricted host" } else { "" };
+            Message::from(format!(". If it is yours and was not stolen, admit it{rights}: "))
+                .then(replacement::command(name, &fingerprint(name, self.id)))
+        };
+        Ok(JoinRefusal::NeedsApproval { code: 403, message: Message::from(cause).then(remedy) })
+    }
+}
+
+/// A certificate binds a member id to a key, so the id identifies the host.
+pub(super) fn fingerprint(name: &str, id: MemberId) -> String {
+    replacement::fingerprint(name, &id.to_string())
+}

@@ -1,0 +1,66 @@
+//! The alarms after the cluster has lost changes: a host either keeps its last rules, or follows the cluster and lacks some of them.
+
+use std::collections::BTreeMap;
+
+use appliance_resources::host::state::lost_changes_message;
+use appliance_resources::{LostRules, Message};
+
+use crate::records::{MemberId, MemberRecord};
+use crate::status::node_reports::HostStatus;
+
+/// Hosts that an alarm names.
+const NAMED_HOSTS_MAX: usize = 10;
+
+/// Upper limit for the alarms about lost rules. Hosts that have lost the same share one.
+const LOSSES_MAX: usize = 10;
+
+/// Both kinds of alarms, for these members.
+pub fn alarms(members: &[MemberRecord], hosts: &BTreeMap<MemberId, HostStatus>) -> Vec<Message> {
+    let mut held = Vec::new();
+    let mut by_loss: BTreeMap<(&str, &str), Vec<&str>> = BTreeMap::new();
+
+    for member in members {
+        let Some(host) = hosts.get(&member.id) else { continue };
+        if host.lost_changes.as_ref().is_some_and(|lost| member.resumed != Some(lost.last_change)) {
+            held.push(member.name.as_str());
+        } else if let Some(lost) = unaccepted_loss(member, host) {
+            by_loss.entry((&lost.allowed, &lost.rules)).or_default().push(&member.name);
+        }
+    }
+
+    let of_held = (!held.is_empty()).then(|| lost_changes_message(&names(held)));
+    let of_losses =
+        by_loss.into_iter().map(|((allowed, rules), hosts)| describe_loss(&names(hosts), allowed, rules));
+    of_held.into_iter().chain(of_losses.take(LOSSES_MAX)).collect()
+}
+
+/// The rules that a host has lost, unless an operator has given them up. The report of a held host is about a later accident.
+pub fn unaccepted_loss<'a>(member: &MemberRecord, host: &'a HostStatus) -> Option<&'a LostRules> {
+    let lost = host.lost_rules.as_deref()?;
+
+    (host.lost_changes.is_none() && member.resumed != Some(lost.last_change)).then_some(lost)
+}
+
+fn describe_loss(hosts: &str, allowed: &str, rules: &str) -> Message {
+    let lacking = if rules.is_empty() { String::new() } else { format!(" The cluster lacks: {rules}.") };
+    let problem = format!(
+        "the cluster has lost changes, for example after a restore, so connections are closed on {hosts}. The earlier rules there \
+         allowed {allowed}.{lacking} "
+    );
+
+    // A restricted host can report anything.
+    Message::from(problem)
+        .printable()
+        .then("Repeat the changes that you need. To give up the others: ")
+        .ctl("cluster resume")
+}
+
+fn names(mut all: Vec<&str>) -> String {
+    all.sort_unstable();
+    if all.len() <= NAMED_HOSTS_MAX {
+        return all.join(", ");
+    }
+
+    let others = all.split_off(NAMED_HOSTS_MAX - 1).len();
+    format!("{}, and {others} more hosts", all.join(", "))
+}
