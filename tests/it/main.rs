@@ -10,6 +10,7 @@ mod cluster;
 mod docs;
 mod edge;
 mod firewall;
+mod fleet;
 mod import;
 mod interop;
 mod names;
