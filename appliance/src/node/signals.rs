@@ -3,13 +3,12 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::time::Duration;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::flag;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::time::timeout;
-
-/// A new runtime needs one turn to see a signal that is pending.
-const DELIVERY_TIME: Duration = Duration::from_millis(1);
 
 pub(crate) struct Signals {
     terminate: Signal,
@@ -33,19 +32,35 @@ impl Signals {
         }
     }
 
-    /// Whether a signal has arrived that nobody has waited for. The runtime of the node may have ended.
-    pub(crate) fn has_arrived(&mut self) -> bool {
-        let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
-            return false;
-        };
-
-        runtime.block_on(async { timeout(DELIVERY_TIME, self.next()).await.is_ok() })
-    }
-
     /// Ends the process at the next signal.
     pub(crate) async fn exit_on_next(&mut self) -> Infallible {
         let signal = self.next().await;
         tracing::warn!("{signal} again: exiting at once; the next start replays the Raft log");
         std::process::exit(1);
+    }
+}
+
+/// Keeps a signal from being lost while the node restarts in its own process. The restarted program would not know of it.
+#[derive(Default)]
+pub(crate) struct StopRequest {
+    has_arrived: Arc<AtomicBool>,
+    ends_process: Arc<AtomicBool>,
+}
+
+impl StopRequest {
+    pub(crate) fn listen() -> io::Result<StopRequest> {
+        let request = StopRequest::default();
+
+        for signal in [SIGTERM, SIGINT] {
+            flag::register(signal, request.has_arrived.clone())?;
+            flag::register_conditional_shutdown(signal, 0, request.ends_process.clone())?;
+        }
+        Ok(request)
+    }
+
+    /// Whether a signal has arrived. A later one ends the process at once, so the node must have stopped.
+    pub(crate) fn has_arrived(self) -> bool {
+        self.ends_process.store(true, Ordering::SeqCst);
+        self.has_arrived.load(Ordering::SeqCst)
     }
 }

@@ -52,7 +52,7 @@ use tokio::sync::watch;
 use crate::config::Config;
 use crate::node::listeners::{Listeners, is_restricted};
 use crate::node::running_node::{ApiServers, BoxError, Ending, RunningNode};
-use crate::node::signals::Signals;
+use crate::node::signals::{Signals, StopRequest};
 use crate::node::start_mode::{self, StartMode, StartModeError};
 use crate::node::{default_objects, logging, refused_joins, systemd, tasks};
 use crate::version;
@@ -79,15 +79,16 @@ pub(crate) fn run(config: Config) -> Result<Ending, BoxError> {
         .enable_all()
         .build()
         .map_err(|error| format!("cannot start the runtime: {error}"))?;
-    let signals = runtime.block_on(async { Signals::listen() });
-    let mut signals = signals.map_err(|error| format!("cannot listen for signals: {error}"))?;
+
+    let cannot_listen = |error| format!("cannot listen for signals: {error}");
+    let mut signals = runtime.block_on(async { Signals::listen() }).map_err(cannot_listen)?;
+    let stop = StopRequest::listen().map_err(cannot_listen)?;
 
     let result = runtime.block_on(start_and_run(config, &mut signals));
     runtime.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
 
-    // The restarted program would not know that it was told to stop.
     match result {
-        Ok(Ending::Restart) if signals.has_arrived() => Ok(Ending::Stop),
+        Ok(Ending::Restart) if stop.has_arrived() => Ok(Ending::Stop),
         result => result,
     }
 }
