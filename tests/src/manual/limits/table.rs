@@ -232,6 +232,8 @@ const CLUSTER: &[Limit] = &[
     limit("join tokens", "appliance/server/src/admin/tokens.rs TOKENS_MAX", Count, "revoke some"),
     limit("lifetime of a join token", "appliance/server/src/admin/tokens.rs TTL_MAX", Seconds, "choose a shorter one, or add `--restricted`"),
     limit("lifetime of a restricted join token", "appliance/server/src/admin/tokens.rs RESTRICTED_TTL_MAX", Seconds, "choose a shorter one"),
+    limit("expired and revoked join tokens whose devices the cluster reports", "appliance/cluster/src/records/retired_tokens.rs RETIRED_MAX", Count, "it forgets those with the shortest lifetime"),
+    limit("refused hosts that one member reports", "appliance/cluster/src/join/refused_hosts.rs HOSTS_MAX", Count, "further ones appear when these have joined"),
     limit("certificates and tokens of clients", "appliance/server/src/admin/credentials.rs CREDENTIALS_MAX", Count, "revoke some"),
     limit("lifetime of a client's credential", "appliance/server/src/admin/credentials.rs TTL_MAX", Seconds, "choose a shorter one"),
     limit("bans in a cluster", "appliance/registry/src/bans/index.rs BANS_MAX", Count, "shorten their time, or put the addresses into a list"),
