@@ -146,8 +146,8 @@ impl Reporter {
 
     /// Reports the last trial.
     pub(crate) fn trial(&mut self, trial: &TrialReport) {
-        if self.report.trial.as_ref() != Some(trial) {
-            self.report.trial = Some(trial.clone());
+        if self.report.trial.as_deref() != Some(trial) {
+            self.report.trial = Some(Box::new(trial.clone()));
             self.publish();
         }
     }

@@ -129,8 +129,8 @@ impl Expiry {
 fn describe_kept(names: &[&str]) -> Option<Message> {
     let listed = &names[..names.len().min(NAMED_MAX)];
     let problem = format!(
-        "these ephemeral hosts have been silent for too long, but stay, because a `deny` on another host would no longer match their \
-         addresses: {}. To see what opens, and to remove them: ",
+        "these ephemeral hosts have been silent for too long, but stay, because their removal may open another host, whose `deny` \
+         would no longer match them: {}. To see what opens, and to remove them: ",
         first_names(names, NAMED_MAX)
     );
 

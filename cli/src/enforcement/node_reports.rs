@@ -143,12 +143,17 @@ pub(crate) fn lines(found: &[NotEnforced], status: &ClusterStatus) -> Vec<Messag
             return line.into();
         }
 
-        let is_restricted = status.removed_restricted.contains(node)
-            || status.not_returned.iter().any(|host| host.name == *node && host.restricted);
-        let flag = if is_restricted { " --restricted" } else { "" };
+        let not_returned = status.not_returned.iter().find(|host| host.name == *node);
+        let command = format!("appliance token create --node-name {node}");
+        let token = match not_returned.map(|host| &host.restricted).or(status.was_restricted.get(node)) {
+            Some(true) => format!("`{command} --restricted`"),
+            Some(false) => format!("`{command}`"),
+            None => format!(
+                "`{command} --restricted`, without the last flag only if it may administer the cluster"
+            ),
+        };
         let remedy = format!(
-            "To let it join: `appliance token create --node-name {node}{flag}`. \
-             Only if it will never return: `appliance member remove {node} --purge`"
+            "To let it join: {token}. Only if it will never return: `appliance member remove {node} --purge`"
         );
         let problem = format!(
             "the current rules for {node}, because {node} must first join this cluster. If it still runs, it may have its old rules"

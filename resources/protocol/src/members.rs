@@ -50,9 +50,9 @@ pub struct ResumePreview {
     pub opens: BTreeMap<String, String>,
     /// Whether the node knows [`Resume::only`]. Version 0.6.0 refuses it.
     pub can_select: bool,
-    /// Whether a host that follows the cluster has lost rules. The command ends that report too.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub has_lost_rules: bool,
+    /// What the lost rules allowed, for each host that follows the cluster without them. The command ends these reports too.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub lost: BTreeMap<String, String>,
     /// The hosts that may still return after a restore, and then need the command again.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub awaited: Vec<String>,

@@ -1,5 +1,7 @@
 //! The status of a cluster as one member sees it. During a network partition, the members give different responses.
 
+use std::collections::BTreeMap;
+
 use appliance_resources::host::state::HostState;
 use appliance_resources::{EnforcementState, Message};
 use serde::{Deserialize, Serialize};
@@ -47,9 +49,9 @@ pub struct ClusterStatus {
     /// Whether these hosts may join by themselves, because a restore has kept the members.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keeps_members: bool,
-    /// The removed hosts whose protection is still stored, and which were restricted.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub removed_restricted: Vec<String>,
+    /// Whether each removed host was restricted, if that is known and the host is not purged.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub was_restricted: BTreeMap<String, bool>,
     /// A site that has so many voters that the hosts at other sites would have no quorum without it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quorum_site: Option<String>,

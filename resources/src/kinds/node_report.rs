@@ -98,7 +98,7 @@ object! {
         /// The settings of the enforcer, and where each comes from.
         "settings" => settings: Vec<SettingReport>,
         /// The last trial on the host. It stays here until the next trial begins.
-        "trial" => trial: Option<TrialReport>,
+        "trial" => trial: Option<Box<TrialReport>>,
         /// Present while the host keeps its last rules, because the cluster lacks changes that it has enforced, and would open it or close SSH.
         "lostChanges" => lost_changes: Option<Box<LostChanges>>,
         /// Present while the host follows a cluster that has lost changes, and denies connections that its earlier rules allowed.

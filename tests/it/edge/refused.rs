@@ -120,6 +120,26 @@ fn stranger_raises_no_alarm() {
 }
 
 #[test]
+fn thief_of_a_revoked_token_cannot_displace_other_devices() {
+    let mut cluster = protected_server();
+    let revoked = token(&cluster, "--restricted --label role=shop");
+    run(&cluster, &format!("token revoke {revoked}"));
+    cluster.add_host();
+    for number in 0..7 {
+        cluster.nodes[DEVICE].set_name(&format!("invented{number}"));
+        try_to_join(&mut cluster, DEVICE, &revoked);
+    }
+
+    let expired = token(&cluster, "--restricted --label role=shop --ttl 1m");
+    cluster.nodes[0].skip_time("expiry", Duration::from_secs(120));
+    cluster.nodes[DEVICE].set_name("ours");
+    try_to_join(&mut cluster, DEVICE, &expired);
+
+    let problems = wait_problem(&cluster, "cannot join as ours");
+    assert!(problems.contains("invented4") && !problems.contains("invented5"), "{problems}");
+}
+
+#[test]
 fn removed_device_is_reported_only_if_it_was_away_and_not_stolen() {
     let mut cluster = protected_server();
     let token = token(&cluster, "--restricted --label role=shop --node-name h2");

@@ -200,3 +200,25 @@ fn only_the_listed_hosts_return_by_themselves_and_no_old_credential_works() {
     cluster.begin_join_with(device, 0, &shared);
     wait_problem(&cluster, "cannot join as h5: the token is not valid");
 }
+
+#[test]
+fn device_that_is_off_during_a_restore_and_a_recovery_returns_afterwards() {
+    let mut cluster = server();
+    let _ = ctl(&cluster.nodes[0], "protect --yes --now --ssh-port 22").success();
+    let shared = token(&cluster, "--restricted --label role=shop");
+    let device = add_device(&mut cluster, &shared);
+    let backup = Backup::save(&cluster);
+    search_quickly(&mut cluster.nodes[device]);
+    cluster.nodes[device].stop();
+
+    replace_server(&mut cluster);
+    let _ = backup.restore(&cluster, "seal.key", "--yes").success();
+    cluster.nodes[0].run();
+    cluster.nodes[0].stop();
+    cluster.nodes[0].set_environment("APPLIANCE_FORCE_NEW_CLUSTER", "true");
+    cluster.nodes[0].run();
+
+    cluster.nodes[device].spawn();
+    wait_enforcing(&cluster, device);
+    wait_healthy(&cluster);
+}

@@ -53,7 +53,7 @@ pub(crate) async fn follow(
 
 /// A disarmed host accepts each login, so it cannot check a confirmation.
 fn enforced_trial(report: &NodeReportStatus) -> Option<&TrialReport> {
-    let trial = report.trial.as_ref().filter(|trial| trial.state == TrialState::InForce);
+    let trial = report.trial.as_deref().filter(|trial| trial.state == TrialState::InForce);
     trial.filter(|_| report.state != EnforcementState::Disarmed)
 }
 
@@ -109,12 +109,12 @@ mod tests {
             watch::Sender::default(),
         ));
         let mut set = async |revision: u64, state| {
-            let trial = Some(TrialReport {
+            let trial = Some(Box::new(TrialReport {
                 name: "t".to_owned(),
                 revision: Some(revision),
                 state,
                 ..TrialReport::default()
-            });
+            }));
             report.send_replace(NodeReportStatus { trial, ..NodeReportStatus::default() });
             let is_expected = |now: &Option<Arc<TrialInForce>>| match state {
                 TrialState::InForce => now.as_ref().is_some_and(|now| now.revision == revision),

@@ -179,9 +179,14 @@ impl TokenRecord {
         }
     }
 
-    /// Whether this is the secret of the token, or the one of [`JoinToken::for_report`].
-    pub(crate) fn is_known_to(&self, secret: &Secret) -> bool {
-        secret.matches(&self.hash) || secret.matches(&Secret::for_report(&self.hash).hash())
+    /// Whether this is the secret of the token, even if the token has ended.
+    pub(crate) fn has_secret(&self, secret: &Secret) -> bool {
+        secret.matches(&self.hash)
+    }
+
+    /// Whether this is the secret of [`JoinToken::for_report`], which the holder of a snapshot can derive too.
+    pub(crate) fn has_report_secret(&self, secret: &Secret) -> bool {
+        secret.matches(&Secret::for_report(&self.hash).hash())
     }
 }
 

@@ -206,16 +206,20 @@ impl JoiningNode<'_> {
         if others.is_empty() {
             return Err(JoinError::NoPeers);
         }
+
+        // A removed node has not learned the ids that the members have got since.
+        let member = |known: Identity| if old.removed { Identity::MemberOf(cluster) } else { known };
+
         // Each member may have recovered the cluster since.
         let mut servers = Vec::new();
         for peer in &others {
             for address in &peer.api {
-                let identities = [Identity::Member(cluster, peer.id), Identity::SuccessorOf(cluster)];
+                let identities = [member(Identity::Member(cluster, peer.id)), Identity::SuccessorOf(cluster)];
                 servers.extend(identities.map(|identity| Server::direct(address.clone(), identity)));
             }
         }
         if let Some(entry) = Entry::load(self.data_dir, old) {
-            let known = Identity::OneOf(cluster, others.iter().map(|peer| peer.id).collect());
+            let known = member(Identity::OneOf(cluster, others.iter().map(|peer| peer.id).collect()));
             // The attempts at addresses that this host cannot reach could use up the time limit.
             let position = servers.len().min(2);
             servers.splice(

@@ -164,8 +164,14 @@ impl Applicant<'_> {
         let store = &self.cluster.records;
         let code = if matches!(ended, TokenRefusal::UsedUp { .. }) { 403 } else { 401 };
 
+        // A preview has no key, and adds no member.
+        let can_be_approved = token.restricted && !token.revoked;
+        if can_be_approved && self.request.csr.is_empty() && replacement::approved(store, name)?.is_some() {
+            return Ok(());
+        }
+
         let key_hash = requested_key_hash(&self.request.csr);
-        let (Some(key_hash), true) = (key_hash, token.restricted && !token.revoked) else {
+        let (Some(key_hash), true) = (key_hash, can_be_approved) else {
             let message = Message::from(format!("{ended}; create a new one with: ")).then(renewal(token));
             return Err(JoinRefusal::NeedsToken { code, message });
         };
@@ -193,7 +199,7 @@ impl Applicant<'_> {
         let store = &self.cluster.records;
         let Some(last) = store.last_removed_local()?.remove(&self.request.name) else { return Ok(false) };
 
-        Ok(last.value.was_restricted() && !protection::is_newer(store, token, last.revision)?)
+        Ok(last.value.was_restricted() == Some(true) && !protection::is_newer(store, token, last.revision)?)
     }
 }
 

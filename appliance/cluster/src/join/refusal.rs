@@ -53,7 +53,7 @@ pub enum JoinRefusal {
     /// The token has ended, and only a new one helps.
     #[error("{message}")]
     NeedsToken { code: u16, message: Message },
-    /// An operator can admit the host as it is.
+    /// An operator can admit the host as it is, unless another member has its name.
     #[error("{message}")]
     NeedsApproval { code: u16, message: Message },
     #[error(
@@ -134,7 +134,8 @@ impl JoinRefusal {
         self.code().0 < 500
     }
 
-    /// The status code of the response, and its reason. The new node retries after 503.
+    /// The status code of the response, and its reason. The new node retries after 503. `AlreadyExists` tells nodes of all versions
+    /// to keep their key, because an approval would name it.
     pub fn code(&self) -> (u16, Reason) {
         match self {
             JoinRefusal::Malformed(_)

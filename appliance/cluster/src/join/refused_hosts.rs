@@ -12,6 +12,7 @@ use appliance_resources::Message;
 use appliance_storage::Revision;
 use tokio::time::{Instant, sleep};
 
+use crate::access::caller::Caller;
 use crate::join::refusal::JoinRefusal;
 use crate::join::replacement;
 use crate::members::cluster_handle::ClusterHandle;
@@ -27,65 +28,77 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Upper limit for the hosts in the alarm. Further ones appear when these have joined.
 const HOSTS_MAX: usize = 20;
 
-/// Upper limit for a reason, which can quote the request.
-const REASON_CHARS_MAX: usize = 1_000;
+/// Upper limit for those with a revoked token, so that a thief cannot displace the others.
+const REVOKED_MAX: usize = 5;
 
 const ALARM: &str = "refused hosts";
 
 /// The refused hosts with their last attempts. Clones share them.
 #[derive(Clone, Default)]
-pub(crate) struct RefusedHosts(Arc<Mutex<BTreeMap<RefusedHost, Attempt>>>);
+pub(crate) struct RefusedHosts(Arc<Mutex<Attempts>>);
 
-/// Devices from one image can have the same name, and those behind one router have the same address.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+/// By name and address, because devices from one image can have the same name, and those behind one router have the same address.
+type Attempts = BTreeMap<(String, String), Attempt>;
+
 pub(crate) struct RefusedHost {
     pub(crate) name: String,
     pub(crate) address: String,
+    /// What an approval would name.
+    pub(crate) fingerprint: Option<String>,
+    pub(crate) has_revoked_token: bool,
 }
 
 struct Attempt {
+    host: RefusedHost,
     at: Instant,
     /// The time that a test had skipped before the attempt.
     skipped: Duration,
     revision: Revision,
-    /// What an approval would name.
-    fingerprint: Option<String>,
     can_be_approved: bool,
     /// The name with which the host may come back instead.
     other_name: Option<String>,
     alarm: Message,
 }
 
+impl RefusedHost {
+    pub(crate) fn new(name: &str, caller: &Caller) -> RefusedHost {
+        RefusedHost {
+            name: name.to_owned(),
+            address: caller.address.clone(),
+            fingerprint: None,
+            has_revoked_token: false,
+        }
+    }
+}
+
 impl RefusedHosts {
     /// Raises the alarm for a host, until it has joined, an operator has approved it, or it has stopped trying.
-    pub(crate) fn add(
-        &self,
-        cluster: &ClusterHandle,
-        host: RefusedHost,
-        fingerprint: Option<String>,
-        refusal: &JoinRefusal,
-    ) {
+    pub(crate) fn add(&self, cluster: &ClusterHandle, host: RefusedHost, refusal: &JoinRefusal) {
+        let key = (host.name.clone(), host.address.clone());
         let attempt = Attempt {
+            alarm: describe(&host, refusal),
+            host,
             at: Instant::now(),
             skipped: test_clock::skipped(ALARM),
             revision: cluster.records.reader().revision(),
-            fingerprint,
             can_be_approved: refusal.can_be_approved(),
             other_name: match refusal {
                 JoinRefusal::OtherName { wanted, .. } => Some(wanted.clone()),
                 _ => None,
             },
-            alarm: describe(&host, refusal),
         };
 
-        let mut hosts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if hosts.is_empty() {
+        let mut attempts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if attempts.is_empty() {
             tokio::spawn(self.clone().keep_alarm(cluster.clone()));
         }
 
-        if hosts.len() < HOSTS_MAX || hosts.contains_key(&host) {
-            hosts.insert(host, attempt);
-            publish(cluster, &hosts);
+        let revoked = attempts.values().filter(|other| other.host.has_revoked_token).count();
+        let has_room =
+            attempts.len() < HOSTS_MAX && !(attempt.host.has_revoked_token && revoked >= REVOKED_MAX);
+        if has_room || attempts.contains_key(&key) {
+            attempts.insert(key, attempt);
+            publish(cluster, &attempts);
         }
     }
 
@@ -97,27 +110,23 @@ impl RefusedHosts {
 
     /// Returns whether a host is left.
     fn update_alarm(&self, cluster: &ClusterHandle) -> bool {
-        let mut hosts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut attempts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let members = cluster.records.members_local().unwrap_or_default();
 
-        hosts.retain(|host, attempt| {
+        attempts.retain(|_, attempt| {
             let age = attempt.at.elapsed() + test_clock::skipped(ALARM).saturating_sub(attempt.skipped);
-            age < ALARM_TIME && !attempt.is_settled(host, &cluster.records, &members).unwrap_or_default()
+            age < ALARM_TIME && !attempt.is_settled(&cluster.records, &members).unwrap_or_default()
         });
 
-        publish(cluster, &hosts);
-        !hosts.is_empty()
+        publish(cluster, &attempts);
+        !attempts.is_empty()
     }
 }
 
 impl Attempt {
     /// Whether the host needs no operator any more. If another host has joined with its name, its next attempt raises the alarm again.
-    fn is_settled(
-        &self,
-        RefusedHost { name, .. }: &RefusedHost,
-        store: &RecordStore,
-        members: &[MemberRecord],
-    ) -> Result<bool, RecordStoreError> {
+    fn is_settled(&self, store: &RecordStore, members: &[MemberRecord]) -> Result<bool, RecordStoreError> {
+        let RefusedHost { name, fingerprint, .. } = &self.host;
         for name in std::iter::once(name).chain(&self.other_name) {
             let owner = store.get_local::<MemberId>(&records::name_key(name))?;
             if owner.is_some_and(|owner| owner.revision > self.revision) {
@@ -125,7 +134,7 @@ impl Attempt {
             }
         }
 
-        let Some(fingerprint) = &self.fingerprint else { return Ok(false) };
+        let Some(fingerprint) = fingerprint else { return Ok(false) };
         let has_key = |member: &MemberRecord| replacement::fingerprint(name, &member.key) == *fingerprint;
         let is_approved =
             self.can_be_approved && replacement::approval_of(store, name, fingerprint)?.is_some();
@@ -134,11 +143,18 @@ impl Attempt {
     }
 }
 
-fn publish(cluster: &ClusterHandle, hosts: &BTreeMap<RefusedHost, Attempt>) {
-    cluster.alarms.set(ALARM, hosts.values().map(|attempt| attempt.alarm.clone()).collect());
+fn publish(cluster: &ClusterHandle, attempts: &Attempts) {
+    let mut alarms = Vec::from_iter(attempts.values().map(|attempt| attempt.alarm.clone()));
+    if alarms.len() == HOSTS_MAX {
+        alarms.push(
+            "further hosts may be refused. They appear at their next attempt after these have joined".into(),
+        );
+    }
+
+    cluster.alarms.set(ALARM, alarms);
 }
 
-fn describe(RefusedHost { name, address }: &RefusedHost, refusal: &JoinRefusal) -> Message {
+fn describe(RefusedHost { name, address, .. }: &RefusedHost, refusal: &JoinRefusal) -> Message {
     let start = Message::from(format!("a host at {address} cannot join as {name}"));
 
     match refusal {
@@ -151,9 +167,8 @@ fn describe(RefusedHost { name, address }: &RefusedHost, refusal: &JoinRefusal) 
         JoinRefusal::NeedsApproval { message, .. } | JoinRefusal::NeedsToken { message, .. } => {
             start.then(": ").then(message)
         }
-        other => {
-            let reason: String = other.to_string().chars().take(REASON_CHARS_MAX).collect();
-            start.then(": ").then(reason).printable()
-        }
+        // The reason can quote the request.
+        JoinRefusal::Malformed(_) => start.then(": its request is invalid. Its `status` has the details"),
+        other => start.then(": ").then(other.to_string()).printable(),
     }
 }

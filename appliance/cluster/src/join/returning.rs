@@ -57,7 +57,7 @@ impl ReturningHost {
         let needs_approval = match &tombstone {
             Some(Versioned { value, .. }) => value.successor.is_none() && !value.stolen,
             None if of_cluster == cluster.cluster_id => false,
-            None => cluster.is_restored()? && cluster.records.host_local(id)?.is_none(),
+            None => cluster.descends_from_restore()? && cluster.records.host_local(id)?.is_none(),
         };
         if !needs_approval || !cluster.takes_hosts_of(uri)? {
             return Ok(None);
@@ -75,8 +75,9 @@ impl ReturningHost {
 
     /// Only a record of this cluster shows that an operator trusts the host. Its certificate may be older than a restriction.
     pub(crate) fn is_restricted(&self) -> bool {
-        self.has_restricted_certificate
-            || self.tombstone.as_ref().is_none_or(|tombstone| tombstone.value.was_restricted())
+        let recorded = self.tombstone.as_ref().and_then(|tombstone| tombstone.value.was_restricted());
+
+        self.has_restricted_certificate || recorded != Some(false)
     }
 
     /// Whether the host is known never to have had the key of the CA, or the certificate of a server.

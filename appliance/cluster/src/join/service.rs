@@ -17,7 +17,7 @@ use tokio::sync::{Mutex, Semaphore};
 use crate::access::caller::Caller;
 use crate::access::restricted_writes::check_report;
 use crate::access::role::Role;
-use crate::access::token::{JoinToken, TokenRefusal};
+use crate::access::token::JoinToken;
 use crate::address::parse_node_name;
 use crate::clock;
 use crate::data_dir::node_identity;
@@ -41,7 +41,9 @@ use crate::pki::node_keys::NodeSubject;
 use crate::pki::renewal::{NODE_LIFETIME, REPLICA_LIFETIME};
 use crate::records::author::{self, Provenance};
 use crate::records::record_store::{self, RecordStore, RecordStoreError, TxnResult};
-use crate::records::{self, MemberId, MemberRecord, RemovedRecord, feature_level, proposal, retired_tokens};
+use crate::records::{
+    self, MemberId, MemberRecord, RemovedRecord, TokenRecord, feature_level, proposal, retired_tokens,
+};
 
 /// Upper limit for concurrent joins. Each may wait for a quorum, and most clients are not authenticated.
 const JOINS_MAX: usize = 256;
@@ -149,14 +151,10 @@ impl<P: Protector> JoinService<P> {
     /// Reports a host that has come back with an old certificate, and returns why it may not join.
     pub fn refuse(&self, host: &ReturningHost, caller: &Caller) -> Result<JoinRefusal, RecordStoreError> {
         let refusal = host.refusal(&self.cluster)?;
-        let refused = RefusedHost { name: host.name.clone(), address: caller.address.clone() };
+        let fingerprint = Some(returning::fingerprint(&host.name, host.id));
 
-        self.refused_hosts.add(
-            &self.cluster,
-            refused,
-            Some(returning::fingerprint(&host.name, host.id)),
-            &refusal,
-        );
+        let refused = RefusedHost { fingerprint, ..RefusedHost::new(&host.name, caller) };
+        self.refused_hosts.add(&self.cluster, refused, &refusal);
         Ok(refusal)
     }
 
@@ -165,28 +163,33 @@ impl<P: Protector> JoinService<P> {
         let Envelope { token, name, csr, .. } = serde_json::from_slice(body).unwrap_or_default();
         let Ok(name) = parse_node_name(&name) else { return Ok(()) };
 
-        let fingerprint = match (token, caller.member.as_deref().and_then(records::member_of_uri)) {
-            (Some(token), _) if self.is_own_token(&token, refusal)? => {
-                requested_key_hash(&csr).map(|key| replacement::fingerprint(&name, &key))
-            }
-            (None, Some(id)) if self.is_own_certificate(caller, &name)? => {
-                Some(returning::fingerprint(&name, id))
-            }
-            _ => return Ok(()),
-        };
+        let mut host = RefusedHost::new(&name, caller);
 
-        let host = RefusedHost { name, address: caller.address.clone() };
-        self.refused_hosts.add(&self.cluster, host, fingerprint, refusal);
+        if let Some(token) = token {
+            let Some(record) = self.own_token(&token, refusal)? else { return Ok(()) };
+            host.fingerprint = requested_key_hash(&csr).map(|key| replacement::fingerprint(&name, &key));
+            host.has_revoked_token = record.revoked;
+        } else if let Some(id) = caller.member.as_deref().and_then(records::member_of_uri)
+            && self.is_own_certificate(caller, &name)?
+        {
+            host.fingerprint = Some(returning::fingerprint(&name, id));
+        } else {
+            return Ok(());
+        }
+
+        self.refused_hosts.add(&self.cluster, host, refusal);
         Ok(())
     }
 
-    /// Also accepts a token that has ended, and one that only reports a wrong clock.
-    fn is_own_token(&self, text: &str, refusal: &JoinRefusal) -> Result<bool, RecordStoreError> {
-        let Ok(token) = text.parse::<JoinToken>() else { return Ok(false) };
-        let record = retired_tokens::find(&self.cluster.records, &token.id)?;
+    /// Also accepts a token that has ended. One that only reports a wrong clock counts for no other refusal.
+    fn own_token(&self, text: &str, refusal: &JoinRefusal) -> Result<Option<TokenRecord>, RecordStoreError> {
+        let Ok(JoinToken { id, secret, .. }) = text.parse() else { return Ok(None) };
+        let record = retired_tokens::find(&self.cluster.records, &id)?.map(|record| record.value);
 
-        let is_wrong = matches!(refusal, JoinRefusal::Token(TokenRefusal::Wrong));
-        Ok(!is_wrong && record.is_some_and(|record| record.value.is_known_to(&token.secret)))
+        let is_about_clock = matches!(refusal, JoinRefusal::Clock { .. });
+        Ok(record.filter(|record| {
+            record.has_secret(&secret) || (is_about_clock && record.has_report_secret(&secret))
+        }))
     }
 
     fn is_own_certificate(&self, caller: &Caller, name: &str) -> Result<bool, RecordStoreError> {

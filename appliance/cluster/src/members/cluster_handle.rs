@@ -74,13 +74,18 @@ impl ClusterHandle {
         origins::is_snapshot(&self.records, self.recovered_from.as_deref())
     }
 
+    /// Whether hosts may still have certificates from before such a restore, even if a recovery has followed it.
+    pub(crate) fn descends_from_restore(&self) -> Result<bool, RecordStoreError> {
+        origins::has_snapshot(&self.records)
+    }
+
     /// Whether a certificate with this URI can belong to a host of this cluster. The hosts of a restored cluster may have followed an
     /// earlier restore of the same snapshot, so any cluster with the same CA counts.
     pub fn takes_hosts_of(&self, uri: &str) -> Result<bool, RecordStoreError> {
         let Some(named) = member_cluster(uri) else { return Ok(false) };
         let mut known = std::iter::once(&self.cluster_id).chain(&self.recovered_from);
 
-        Ok(known.any(|id| cluster_number(id) == Some(named)) || self.is_restored()?)
+        Ok(known.any(|id| cluster_number(id) == Some(named)) || self.descends_from_restore()?)
     }
 
     pub fn issuer(&self) -> Issuer {

@@ -161,13 +161,17 @@ async fn retire_expired_tokens(cluster: &ClusterHandle) -> Result<(), RecordStor
 
     let mut then = retired_tokens::surplus(&cluster.records)?;
     then.truncate(TOKENS_DELETED_MAX);
+
+    // A revocation at the same time must not be overwritten.
+    let mut compare = Vec::new();
     for token in expired.take(TOKENS_DELETED_MAX) {
+        compare.push(token.unchanged());
         then.extend(retired_tokens::retire(&token.value)?);
     }
 
     if !then.is_empty() {
         let author = author::node(&cluster.node_name, "expired");
-        cluster.records.txn(author, Vec::new(), then).await?;
+        cluster.records.txn(author, compare, then).await?;
     }
     Ok(())
 }

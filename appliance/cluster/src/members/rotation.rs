@@ -4,14 +4,14 @@ use appliance_storage::Author;
 use time::OffsetDateTime;
 
 use crate::members::cluster_handle::ClusterHandle;
-use crate::members::theft::revoke_all;
+use crate::members::theft::{REVOKED_MAX, revoke_all};
 use crate::pki::ca_record::{CaError, key_of};
 use crate::pki::ca_rotation::{self, RotationError};
 use crate::pki::certificate::Certificate;
 use crate::pki::seal::SealKey;
 use crate::records::feature_level::RESTRICTIONS;
 use crate::records::record_store::{RecordStore, RecordStoreError};
-use crate::records::{self, CaPhase, CaRecord, CredentialRecord, MemberRecord, TokenRecord};
+use crate::records::{self, CaPhase, CaRecord, CredentialRecord, MemberRecord, TokenRecord, retired_tokens};
 
 /// Begins a rotation. The next CA gets a new seal key, which this member stores first. The others fetch it from here.
 pub fn begin(
@@ -62,5 +62,10 @@ pub async fn revoke_replaced(
     tokens.retain(|token| token.value.ca != current);
     let mut certificates = records.list_local::<CredentialRecord>(records::CREDENTIALS)?;
     certificates.retain(|credential| credential.value.hash.is_empty() && credential.value.ca != current);
-    revoke_all(records, author, &tokens, &certificates).await
+    revoke_all(records, author, &tokens, &certificates).await?;
+
+    for batch in retired_tokens::of_other_authorities(records, &current)?.chunks(REVOKED_MAX) {
+        records.txn(Author { request: None, ..author.clone() }, Vec::new(), batch.to_vec()).await?;
+    }
+    Ok(())
 }

@@ -17,7 +17,7 @@ use crate::records::{
 };
 
 /// Records that one transaction deletes.
-const REVOKED_MAX: usize = 32;
+pub(super) const REVOKED_MAX: usize = 32;
 
 /// The thief may create more while the first are revoked.
 const ROUNDS_MAX: usize = 10;
@@ -82,7 +82,7 @@ impl Theft {
         let admitted = admitted.map(|one| one.member.clone()).collect();
         let suspects = if spares_admitted { stolen } else { descendants };
         let is_suspect = |origin: Option<MemberId>| origin.is_some_and(|origin| suspects.contains(&origin));
-        let mut tokens = cluster.records.list_local::<TokenRecord>(records::TOKENS)?;
+        let mut tokens = retired_tokens::unrevoked(&cluster.records)?;
         // The token of its own join may still be in its settings. Older versions have recorded only the last users of a token.
         let is_used = |token: &TokenRecord| {
             host.token.as_ref() == Some(&token.id) || token.used_by.contains(&host.member.name)

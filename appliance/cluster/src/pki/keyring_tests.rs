@@ -229,7 +229,7 @@ async fn member_without_its_certificate_and_authority_creates_no_new_authority()
     let seal = crate::pki::seal::SealKey::generate().expect("randomness").to_base64();
     fs::write(directory.path().join("pki/seal.key"), seal).expect("write");
     let error = start_without_authority(directory.path(), true).err().expect("refused").to_string();
-    assert!(error.contains("appliance member remove"), "{error}");
+    assert!(error.contains("member replace"), "{error}");
     assert_eq!(names(directory.path()), ["seal.key"]);
 }
 

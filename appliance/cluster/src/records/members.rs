@@ -252,8 +252,8 @@ pub struct RemovedRecord {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub purged: bool,
     /// As in the member's record, like the following fields. Versions before 0.7.0 did not record it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub restricted: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restricted: Option<bool>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ephemeral_seconds: Option<u64>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -281,7 +281,7 @@ impl RemovedRecord {
             namesake: None,
             stolen: false,
             purged: false,
-            restricted: false,
+            restricted: None,
             ephemeral_seconds: None,
             always_restricted: false,
             token: None,
@@ -292,9 +292,9 @@ impl RemovedRecord {
         }
     }
 
-    /// Whether the member was restricted at its removal, as far as any version has recorded that.
-    pub fn was_restricted(&self) -> bool {
-        self.restricted || self.always_restricted
+    /// Whether the member was restricted at its removal, or `None` if that is unknown.
+    pub fn was_restricted(&self) -> Option<bool> {
+        if self.always_restricted { Some(true) } else { self.restricted }
     }
 
     /// The tombstone of a member with a record.
@@ -302,7 +302,7 @@ impl RemovedRecord {
         let MemberRecord { keyless, always_restricted, origin, admin_generation, .. } = *member;
         RemovedRecord {
             token: member.token.clone(),
-            restricted: member.restricted,
+            restricted: Some(member.restricted),
             ephemeral_seconds: member.ephemeral_seconds,
             always_restricted,
             keyless,

@@ -98,7 +98,7 @@ pub const UPLOADS: &str = "/appliance/v1/uploads/";
 pub const HISTORY_LIMITED: &str = "/appliance/v1/history-limited";
 
 /// The last revision that this cluster is known to have of an earlier one, by the id of that cluster; see [`origins`].
-const ORIGINS: &str = "/appliance/v1/origins/";
+pub(crate) const ORIGINS: &str = "/appliance/v1/origins/";
 
 /// The feature level of the cluster; see [`self::feature_level`].
 pub const FEATURE_LEVEL: &str = "/appliance/v1/feature-level";

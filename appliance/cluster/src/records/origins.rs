@@ -6,8 +6,8 @@
 
 use appliance_storage::Op;
 
-use crate::records::origin_key;
 use crate::records::record_store::{self, RecordStore, RecordStoreError};
+use crate::records::{ORIGINS, origin_key};
 
 /// No revision of the earlier cluster is known to be in this one.
 const UNKNOWN: u64 = 0;
@@ -18,8 +18,16 @@ pub(crate) fn put_unknown(cluster: &str) -> Result<Op, RecordStoreError> {
 }
 
 /// Whether the data of the cluster `recovered_from` came from a snapshot.
-pub fn is_snapshot(records: &RecordStore, recovered_from: Option<&str>) -> Result<bool, RecordStoreError> {
+pub(crate) fn is_snapshot(
+    records: &RecordStore,
+    recovered_from: Option<&str>,
+) -> Result<bool, RecordStoreError> {
     let Some(cluster) = recovered_from else { return Ok(false) };
 
     Ok(records.get_local::<u64>(&origin_key(cluster))?.is_some_and(|last| last.value == UNKNOWN))
+}
+
+/// Whether a restore that kept the members came before the last recovery, or was that recovery.
+pub(crate) fn has_snapshot(records: &RecordStore) -> Result<bool, RecordStoreError> {
+    Ok(records.list_local::<u64>(ORIGINS)?.iter().any(|last| last.value == UNKNOWN))
 }

@@ -31,7 +31,7 @@ use crate::recovery::{OperatorError, revision_floor};
 const FIRST_SNAPSHOT: &str = "beginning.snapshot";
 
 /// Members or tokens in one transaction.
-const RETIRED_MAX: usize = 128;
+const BATCH_MAX: usize = 128;
 
 /// No `admin.kubeconfig` has this generation, so a record with it makes all copies invalid.
 const REVOKED_GENERATION: u32 = u32::MAX / 2;
@@ -149,8 +149,9 @@ impl Plan<'_> {
         KeyFiles::open(directory)?.save_seal(&kept.seal)?;
         self.apply(store, "the hosts of the old cluster", vec![origins::put_unknown(&kept.cluster)?])?;
 
-        let (_, tokens) = store.reader().list(&Key::from(records::TOKENS))?;
-        for batch in tokens.chunks(RETIRED_MAX) {
+        let (_, tokens) =
+            store.reader().list_several(&[records::TOKENS, records::RETIRED_TOKENS].map(Key::from))?;
+        for batch in tokens.chunks(BATCH_MAX) {
             let mut then = Vec::new();
             for record in batch {
                 then.extend(retired_tokens::revoke(&records::decode::<TokenRecord>(&record.value)?)?);
@@ -178,7 +179,7 @@ impl Plan<'_> {
     /// Makes the members of the old cluster absent hosts, which can join again or be removed.
     fn retire_members(&self, store: &mut Store, now: OffsetDateTime) -> Result<(), OperatorError> {
         let (_, stored) = store.reader().list_several(&[records::MEMBERS, records::ABSENT].map(Key::from))?;
-        for batch in stored.chunks(RETIRED_MAX) {
+        for batch in stored.chunks(BATCH_MAX) {
             let mut then = Vec::new();
             for record in batch {
                 let retired =
@@ -226,7 +227,7 @@ impl Plan<'_> {
             prefixes.extend([records::CREDENTIALS, records::REPLACEMENTS]);
         }
         if self.is_backup && self.kept.is_none() {
-            prefixes.extend([records::TOKENS, records::RETIRED_TOKENS]);
+            prefixes.extend([records::TOKENS, records::RETIRED_TOKENS, records::ORIGINS]);
         }
 
         // No host enforces the open trial of the old cluster, and the history begins again.

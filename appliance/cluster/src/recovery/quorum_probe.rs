@@ -5,13 +5,11 @@
 
 use std::path::Path;
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_protocol::path;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use rustls::ClientConfig;
 
 use crate::data_dir::node_identity::{NodeIdentity, cluster_number};
 use crate::peers::entry::Entry;
@@ -86,10 +84,13 @@ async fn find(
     path: &str,
     is_wanted: impl Fn(&QuorumStatus) -> bool,
 ) -> Found {
-    let Some((tls, servers)) = servers(data_dir, identity, server_identity) else { return Found::Nothing };
+    let Some(tls) = KeyFiles::try_load(data_dir).and_then(|keys| tls::peer_tls(&keys).ok()) else {
+        return Found::Nothing;
+    };
+    let servers = servers(data_dir, identity, server_identity).unwrap_or_default();
 
     let ask = |(name, server): (String, Server)| {
-        let tls = tls.clone();
+        let tls = tls.client.clone();
         async move {
             let status = member_client::get::<QuorumStatus>(&server, tls, path).await;
             (name, server, status)
@@ -112,13 +113,12 @@ async fn find(
     found
 }
 
-/// The TLS configuration of this node, and each address of a member with the name of that member.
+/// Each address of a member, with the name of that member.
 fn servers(
     data_dir: &Path,
     identity: &NodeIdentity,
     server_identity: fn(u128) -> Identity,
-) -> Option<(Arc<ClientConfig>, Vec<(String, Server)>)> {
-    let tls = tls::peer_tls(&KeyFiles::try_load(data_dir)?).ok()?.client;
+) -> Option<Vec<(String, Server)>> {
     let others = peers_file::load_others(data_dir, identity);
     let addresses = others.iter().flat_map(|peer| peer.api.iter().map(|address| (&peer.name, address)));
     let server_identity = server_identity(cluster_number(&identity.cluster_id)?);
@@ -131,5 +131,5 @@ fn servers(
     {
         servers.push(("a member".to_owned(), entry));
     }
-    Some((tls, servers))
+    Some(servers)
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use appliance_resources::host::state::lost_changes_message;
+use appliance_resources::name_list::first_names;
 use appliance_resources::{LostRules, Message};
 
 use crate::records::{MemberId, MemberRecord};
@@ -57,10 +58,5 @@ fn describe_loss(hosts: &str, allowed: &str, rules: &str) -> Message {
 
 fn names(mut all: Vec<&str>) -> String {
     all.sort_unstable();
-    if all.len() <= NAMED_HOSTS_MAX {
-        return all.join(", ");
-    }
-
-    let others = all.split_off(NAMED_HOSTS_MAX - 1).len();
-    format!("{}, and {others} more hosts", all.join(", "))
+    first_names(all, NAMED_HOSTS_MAX)
 }

@@ -37,7 +37,7 @@ mod unapplied_token;
 
 use appliance_cluster::records::author::Provenance;
 use appliance_cluster::records::record_store::{self, TxnResult};
-use appliance_cluster::records::{self, TokenRecord, reported_addresses, retired_tokens};
+use appliance_cluster::records::{self, reported_addresses, retired_tokens};
 use appliance_protocol::credentials::List;
 use appliance_registry::error::{ApiError, unavailable};
 use appliance_resources::{Message, Reason, Status};
@@ -81,12 +81,7 @@ pub(crate) async fn respond<B: RequestBody>(
     match target {
         ClusterTarget::ListTokens => list_records(api, records::TOKENS, tokens::info).await,
         ClusterTarget::CreateToken => tokens::create(api, call, &body).await,
-        ClusterTarget::RevokeToken(id) => {
-            let key = records::token_key(id);
-            let token = api.cluster().records.get::<TokenRecord>(&key).await?;
-            let then = token.map(|token| retired_tokens::revoke(&token.value)).transpose()?;
-            revoke(api, call, key, then.into_iter().flatten().collect(), &format!("token {id}")).await
-        }
+        ClusterTarget::RevokeToken(id) => revoke_token(api, call, id).await,
         ClusterTarget::Authority => ca::get(api).await,
         ClusterTarget::RotateAuthority => ca::rotate(api, call, &body).await,
         ClusterTarget::ListCredentials => list_records(api, records::CREDENTIALS, credentials::info).await,
@@ -174,8 +169,26 @@ async fn revoke(api: &Api, call: &Call<'_>, key: Key, then: Vec<Op>, name: &str)
         .await?
     {
         TxnResult::Committed(_) => Ok(success(format!("{name} is revoked"))),
-        TxnResult::Conflict => Err(ApiError::new(404, Some(Reason::NotFound), format!("there is no {name}"))),
+        TxnResult::Conflict => Err(not_found(name)),
     }
+}
+
+/// An expired token can be revoked too, because an approval would still admit its holder.
+async fn revoke_token(api: &Api, call: &Call<'_>, id: &str) -> Answer {
+    let store = &api.cluster().records;
+    store.catch_up().await?;
+
+    let name = format!("token {id}");
+    match retired_tokens::find(store, id)?.filter(|token| !token.value.revoked) {
+        Some(token) => {
+            revoke(api, call, token.key, retired_tokens::revoke(&token.value)?.to_vec(), &name).await
+        }
+        None => Err(not_found(&name)),
+    }
+}
+
+fn not_found(name: &str) -> ApiError {
+    ApiError::new(404, Some(Reason::NotFound), format!("there is no {name}"))
 }
 
 fn success(message: String) -> http::Response<ApiBody> {

@@ -30,13 +30,19 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
 
     if dry_run {
         let mut preview = preview(&held);
-        preview.has_lost_rules = !losses.is_empty();
+        preview.lost = losses
+            .into_iter()
+            .map(|(host, lost)| (host.name, printable(&lost.allowed).to_string()))
+            .collect();
         preview.awaited = awaited(api)?;
         return Ok(response::json(StatusCode::OK, &preview));
     }
 
+    let is_agreed = |name: &String| only.as_ref().is_none_or(|agreed| agreed.contains(name));
     let mut lines = Vec::new();
-    for (member, LostRules { last_change, allowed, .. }) in losses {
+    for (member, LostRules { last_change, allowed, .. }) in
+        losses.into_iter().filter(|(host, _)| is_agreed(&host.name))
+    {
         membership::resume(api.cluster(), &author(call)?, &member, last_change).await?;
         lines.push(
             Message::from(format!("{} gives up its lost rules, which allowed {allowed}.", member.name))
@@ -46,7 +52,7 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
 
     let mut has_failed = false;
     for (member, lost) in held {
-        if only.as_ref().is_some_and(|agreed| !agreed.contains(&member.name)) {
+        if !is_agreed(&member.name) {
             let name = &member.name;
             lines.push(
                 format!(

@@ -22,7 +22,7 @@ use appliance_registry::history::Usage;
 use appliance_registry::{expired_protection, stored};
 use appliance_resources::host::drop_problem::{DROP_PROBLEMS_MAX, DropProblem};
 use appliance_resources::host::state::expired_trial_message;
-use appliance_resources::{Kind, Message, NodeReport, NodeReportStatus, ResourceKey, protection};
+use appliance_resources::{Kind, Message, NodeReport, NodeReportStatus, ResourceKey};
 use appliance_storage::Key;
 use http::StatusCode;
 
@@ -45,7 +45,8 @@ pub(crate) async fn get(api: &Api, call: &Call<'_>) -> Answer {
             add_own_state(api, &mut status);
             add_titles_of_rules(api, &mut status);
             add_expired_protections(api, &mut status)?;
-            add_missing_hosts(api.cluster(), &mut status)?;
+            add_trust_of_removed_hosts(api.cluster(), &mut status)?;
+            add_awaited_hosts(api.cluster(), &mut status)?;
             status.quorum_site = quorum_site::find(api.registry.reader(), &status)?;
             let Usage { bytes, limit_bytes, oldest_revision, oldest_time, complete_revision } =
                 api.registry.history().usage()?;
@@ -86,21 +87,27 @@ pub(crate) fn refuse_returning_host(api: &Api, call: &Call<'_>) -> Result<Option
     Ok(Some(api.join_service.refuse(&host, call.caller)?.into()))
 }
 
-/// Adds what the advice about the hosts that are no members needs, and an alarm for those that a restore waits for.
-fn add_missing_hosts(cluster: &ClusterHandle, status: &mut ClusterStatus) -> Result<(), ApiError> {
-    let store = &cluster.records;
-    for (name, tombstone) in store.last_removed_local()? {
-        let is_protected = store.reader().contains(&Key::from(protection::endpoint_key(&name).path()));
-        if is_protected && tombstone.value.was_restricted() && status.member(&name).is_none() {
-            status.removed_restricted.push(name);
+/// The advice for a removed host must not give it more trust than it had.
+fn add_trust_of_removed_hosts(cluster: &ClusterHandle, status: &mut ClusterStatus) -> Result<(), ApiError> {
+    for (name, tombstone) in cluster.records.last_removed_local()? {
+        if let Some(was_restricted) = tombstone.value.was_restricted()
+            && !tombstone.value.purged
+            && status.member(&name).is_none()
+        {
+            status.was_restricted.insert(name, was_restricted);
         }
     }
+    Ok(())
+}
 
+/// Raises an alarm for the hosts that a restore waits for.
+fn add_awaited_hosts(cluster: &ClusterHandle, status: &mut ClusterStatus) -> Result<(), ApiError> {
     status.keeps_members = !status.not_returned.is_empty() && cluster.is_restored()?;
     if status.keeps_members {
         let names = trust_notes::names(status.not_returned.iter().map(|host| &host.name)).unwrap_or_default();
         let alarm = Message::from(format!("these hosts have not returned since the restore, and keep their last rules: {names}. "))
-            .then("Each joins by itself when it runs and reaches this cluster at the old address. Only if one will never return: ")
+            .then("Each comes back when it runs and reaches this cluster at the old address, at most 30 minutes later. ")
+            .then("Only if one will never return: ")
             .ctl("member remove NAME --purge");
         status.add_alarms([alarm]);
     }

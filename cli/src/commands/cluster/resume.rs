@@ -15,6 +15,8 @@ use crate::write::gate::{Consent, Untried};
 
 const NOTHING_TO_DO: &str = "Nothing to do: no host reports that the cluster has lost changes.";
 
+const LOSSES_END: &str = "These connections stay closed, and the cluster forgets that they were allowed.";
+
 pub(crate) async fn run(yes: bool, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
     let preview = post(&client, &DryRunOnly, path::RESUME, &Resume::default()).await?;
@@ -26,7 +28,7 @@ pub(crate) async fn run(yes: bool, env: &mut Environment) -> Result<ExitStatus, 
             "this command does not cover the hosts that have not returned since the restore: {names}"
         ));
     }
-    if hosts.is_empty() && !preview.has_lost_rules {
+    if hosts.is_empty() && preview.lost.is_empty() {
         env.console.out(&format!("{NOTHING_TO_DO}\n"));
         return Ok(ExitStatus::Success);
     }
@@ -41,18 +43,26 @@ pub(crate) async fn run(yes: bool, env: &mut Environment) -> Result<ExitStatus, 
         }
     }
 
+    for (host, allowed) in &preview.lost {
+        env.console.err(format!("{host} will no longer report its lost rules, which allowed: {allowed}\n"));
+    }
+
     let question =
         Message::from("These hosts will replace their last rules by those that the cluster has now: ")
             .then(format!("{}. A protected host stays protected, ", hosts.join(", ")))
             .then("but each rule and block that the cluster has lost ends. ")
             .mention("export")
             .then(" shows the rules that the cluster has.");
-    // The end of a report about lost rules changes no rule.
-    let consent = if hosts.is_empty() { Consent::Given } else { Consent::always(yes, question) };
+    let consent = match hosts.is_empty() {
+        // The end of a report changes no rule, so a script needs no flag.
+        true => Consent::always(yes || env.console.screen().is_none(), LOSSES_END),
+        false => Consent::always(yes, question),
+    };
     let checked = untried.pass(env, consent)?;
 
     // Another host can report while a person reads the plan.
-    let only = (preview.can_select && !yes).then(|| hosts.into_iter().map(str::to_owned).collect());
+    let shown = hosts.into_iter().map(str::to_owned).chain(preview.lost.keys().cloned());
+    let only = (preview.can_select && !yes).then(|| shown.collect());
     let response = post(&client, &checked, path::RESUME, &Resume { dry_run: false, only }).await?;
     print_message(env, &response, NOTHING_TO_DO);
     Ok(ExitStatus::Success)

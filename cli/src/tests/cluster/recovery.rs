@@ -5,6 +5,7 @@ use sha2::{Digest, Sha256};
 
 use super::*;
 use crate::tests::get::stripped;
+use crate::views::snapshot::SECOND_FILE;
 
 #[test]
 fn removed_node_is_reported_and_cannot_recover() {
@@ -36,7 +37,7 @@ fn incomplete_snapshot_is_not_saved() {
 
     node.api.state().snapshot = whole.clone();
     let expected = format!("Saved {}: revision 42, {} bytes, verified.\n", place.display(), whole.len());
-    assert_eq!(node.ctl(&save, ""), result(0, &expected, ""));
+    assert_eq!(node.ctl(&save, ""), result(0, &expected, &format!("{SECOND_FILE}\n")));
     assert_eq!(std::fs::read(&place).unwrap(), whole);
     let refused = node.ctl(&save, "");
     let expected = format!("{}: the file exists; replace it with --force\n", place.display());

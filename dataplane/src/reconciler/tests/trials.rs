@@ -50,7 +50,7 @@ impl Running {
     async fn until_trial(&mut self, state: TrialState) -> TrialReport {
         let report =
             self.until(|report| report.trial.as_ref().is_some_and(|trial| trial.state == state)).await;
-        report.trial.unwrap()
+        *report.trial.unwrap()
     }
 
     /// Enforces [`ENDPOINTS`] and a trial of [`CHANGED`].
