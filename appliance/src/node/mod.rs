@@ -7,10 +7,11 @@
 mod allocator;
 pub(crate) mod boot_copy;
 mod default_objects;
+pub(crate) mod failed_start;
 mod listeners;
 pub(crate) mod logging;
 mod queued_bans;
-pub(crate) mod refused_joins;
+mod refused_joins;
 pub(crate) mod running_node;
 pub(crate) mod signals;
 pub(crate) mod start_mode;

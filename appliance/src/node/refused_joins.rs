@@ -1,4 +1,4 @@
-//! Leaves the reason for `ctl` if the join of a node is refused, and slows down its restarts.
+//! Slows down the restarts of a node whose join is refused.
 //!
 //! Such a node exits, and systemd starts it again after two seconds. On a metered link, these attempts would cost 200 MB a day. So under
 //! systemd, the node waits before it exits. It still tries at once after each start, so a restart by hand is not delayed.
@@ -7,8 +7,6 @@ use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::Path;
 use std::time::Duration;
-
-use appliance_protocol::path::JOIN_ERROR_FILE;
 
 use crate::config::Config;
 use crate::node::systemd;
@@ -42,17 +40,9 @@ pub(super) async fn pause(config: &Config, refusal: &str) {
     }
 }
 
-/// Lets `status` say why the node does not run.
-pub(super) fn leave_reason(config: &Config, reason: &str) {
-    // The log has the reason too.
-    let _ = fs::write(config.run_dir.join(JOIN_ERROR_FILE), reason);
-}
-
-/// Forgets the refusals, after a start has succeeded or the node was reset.
-pub(crate) fn clear(config: &Config) {
-    for name in [FILE, JOIN_ERROR_FILE] {
-        let _ = fs::remove_file(config.run_dir.join(name));
-    }
+/// Forgets the refusals, after a start has succeeded.
+pub(super) fn clear(config: &Config) {
+    let _ = fs::remove_file(config.run_dir.join(FILE));
 }
 
 /// Adds a refusal, and returns the number of those with the same settings.

@@ -203,6 +203,7 @@ pub(crate) async fn check_join(
     let (address, cluster) = (target.to_string(), identity.cluster_id.clone());
     let members = peers_file::load(data_dir.path(), &cluster);
     let is_known = identity.joined.as_ref() == Some(&address)
+        || Entry::load(data_dir.path(), identity).is_some_and(|entry| entry.has_address(target))
         || members.iter().any(|member| member.api.contains(&address));
     if !is_known && is_other_cluster(data_dir.path(), identity, target).await {
         return Err(StartModeError::OtherCluster { cluster, wanted: address });

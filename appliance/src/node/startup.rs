@@ -54,7 +54,7 @@ use crate::node::listeners::{Listeners, is_restricted};
 use crate::node::running_node::{ApiServers, BoxError, Ending, RunningNode};
 use crate::node::signals::{Signals, StopRequest};
 use crate::node::start_mode::{self, StartMode, StartModeError};
-use crate::node::{default_objects, logging, refused_joins, systemd, tasks};
+use crate::node::{default_objects, failed_start, logging, refused_joins, systemd, tasks};
 use crate::version;
 
 /// Between two attempts to create the default objects.
@@ -97,15 +97,20 @@ async fn start_and_run(config: Config, signals: &mut Signals) -> Result<Ending, 
     // This task is not among the watched ones, because systemd stops the node if it ends.
     tokio::spawn(systemd::feed_watchdog());
     let started = tokio::select! {
-        started = start(config) => started?,
+        started = start(config.clone()) => started,
         signal = signals.next() => {
             tracing::info!("{signal} during the start: stopping; the kernel keeps its rules");
             return Ok(Ending::Stop);
         }
     };
+
     match started {
-        Some(running) => running.run(signals).await,
-        None => Ok(Ending::Restart),
+        Ok(Some(running)) => running.run(signals).await,
+        Ok(None) => Ok(Ending::Restart),
+        Err(error) => {
+            failed_start::clean_up(&config, &error.to_string()).await;
+            Err(error)
+        }
     }
 }
 
@@ -275,10 +280,8 @@ fn mark_unused_cluster(config: &Config, data_dir: &DataDir) {
 
 /// Returns the error when the node may exit with it.
 async fn after_pause(config: &Config, error: StartModeError) -> BoxError {
-    if error.is_refused_join() || matches!(error, StartModeError::Join(_)) {
-        refused_joins::leave_reason(config, &error.to_string());
-    }
     if error.is_refused_join() {
+        failed_start::leave_reason(config, &error.to_string());
         refused_joins::pause(config, &error.to_string()).await;
     }
     error.into()
@@ -323,6 +326,7 @@ async fn enter_mode(
     let identity = unavailable.during(entering).await?;
 
     refused_joins::clear(config);
+    failed_start::clear(config);
     tracing::info!("member {} of cluster {}", identity.member_id, identity.cluster_id);
     Ok(identity)
 }

@@ -11,7 +11,7 @@ use appliance_resources::Message;
 
 use super::system;
 use crate::config::sources;
-use crate::node::refused_joins;
+use crate::node::failed_start;
 use crate::terminal::{CommandError, ask, check_root, print, warn};
 
 /// The folder from which the boot unit loads the ruleset if the data directory has none.
@@ -78,7 +78,7 @@ pub(crate) fn run(args: ResetArgs) -> Result<(), CommandError> {
         error => error.to_string(),
     })?;
     data_dir.reset()?;
-    refused_joins::clear(&config);
+    failed_start::clear(&config);
     if args.for_image {
         consent::give_for_image(data_dir.path())?;
     }
@@ -169,7 +169,7 @@ fn describe(path: &Path, open: bool) -> Message {
         .then(" on another member.")
         .either(
             "",
-            " You need neither if this host is about to join a cluster that you have restored from a backup.",
+            " You need neither if this host is a copy of that member, or is about to join a cluster that you have restored from a backup.",
         ),
         _ => "\nNo other member is known, so this may be the only copy of the policy.".into(),
     };

@@ -12,7 +12,7 @@ pub(crate) mod refusal;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use appliance_protocol::path::JOIN_ERROR_FILE;
+use appliance_protocol::path::START_ERROR_FILE;
 use appliance_resources::text::printable;
 use appliance_resources::{
     Failure, FailureCause, InvalidField, Kind, Message, Reason, ResourceKey, Status, StatusDetails,
@@ -23,10 +23,10 @@ use serde_json::Value;
 use crate::error::refusal::Refusal;
 use crate::object;
 
-/// A node whose join has failed ends, and leaves the reason beside its socket.
+/// A node whose start has failed leaves the reason beside its socket.
 fn why_missing(socket: &Path) -> String {
-    match fs::read_to_string(socket.with_file_name(JOIN_ERROR_FILE)) {
-        Ok(reason) => format!(", because the node could not join its cluster: {}", printable(&reason)),
+    match fs::read_to_string(socket.with_file_name(START_ERROR_FILE)) {
+        Ok(reason) => format!(", because the last start of the node has failed: {}", printable(&reason)),
         Err(_) => ": is the node running? Start it with `appliance run` or `systemctl start appliance`, or choose another node with \
                    --socket, --kubeconfig or --server"
             .to_owned(),

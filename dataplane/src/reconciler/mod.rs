@@ -225,6 +225,15 @@ pub async fn run_simulated(
     control_loop.run(inputs, interfaces, std::future::pending()).await;
 }
 
+/// Switches on the forwarding that the NAT of the table in the kernel needs. For a node that cannot start.
+pub async fn forward_for_last_ruleset(options: Options) {
+    let kernel = Kernel::open(&options.nft, &options.table);
+    let (report, _) = watch::channel(Report::default());
+    let mut control_loop = ControlLoop::new(options, kernel, report);
+
+    kept_forwarding::KeptForwarding::default().update(&mut control_loop.enforcer).await;
+}
+
 /// Keeps the last enforced ruleset in force until `released` completes, and undoes changes by other processes. For a
 /// node that has no open store yet.
 pub async fn keep_last_ruleset(options: Options, released: impl Future<Output = ()>) -> Option<Listing> {

@@ -1,7 +1,7 @@
 //! The paths of the admin API.
 
-/// The name of a file beside the socket. A node that could not join its cluster leaves the reason there, because it cannot respond.
-pub const JOIN_ERROR_FILE: &str = "join-error";
+/// The name of a file beside the socket. A node that could not start leaves the reason there.
+pub const START_ERROR_FILE: &str = "start-error";
 
 /// `GET`: the cluster as one member sees it.
 pub const STATUS: &str = "/cluster/status";

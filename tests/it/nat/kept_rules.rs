@@ -114,3 +114,18 @@ fn kept_rules_never_make_an_unchecked_interface_forward() {
     gateway.shell("nft flush chain inet appliance nat-forward");
     eventually_true("the forwarding to end", || gateway.forwarding().is_empty());
 }
+
+#[test]
+fn gateway_whose_node_cannot_start_masquerades_after_a_reboot_and_says_why() {
+    let mut gateway = Gateway::new();
+    gateway.change("masquerade --on eth1 --out-on eth0");
+    gateway.0.node.stop();
+    reboot(&gateway);
+
+    gateway.0.node.set_name("other");
+    gateway.0.node.spawn();
+    assert!(!gateway.0.node.wait().success());
+
+    assert!(masquerades(&gateway) && !routes_inward(&gateway));
+    assert!(gateway.ctl("status").failure().contains("disagrees with the data directory"));
+}

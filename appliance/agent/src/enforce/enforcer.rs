@@ -254,6 +254,17 @@ impl Enforcer {
         }
     }
 
+    /// Lets a gateway whose node cannot start forward what its last ruleset translates.
+    pub async fn forward_for_last_ruleset(settings: EnforcerSettings<'_>) {
+        if settings.enforce && settings.data_dir.join(layout::DATAPLANE).exists() {
+            reconciler::forward_for_last_ruleset(Options {
+                nft: settings.nft.to_owned(),
+                ..Options::new("")
+            })
+            .await;
+        }
+    }
+
     /// Starts the tasks. Nothing new reaches the kernel before the whole store is read.
     pub fn start(context: &EnforcerContext<'_>, registry: &Registry, tasks: &mut Tasks) -> Enforcer {
         let (report_sender, report) = watch::channel(NodeReportStatus::default());

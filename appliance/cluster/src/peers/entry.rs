@@ -70,6 +70,10 @@ impl Entry {
         if may_be_the_name && connect(&plain).await.is_ok() { plain } else { self.clone() }
     }
 
+    pub fn has_address(&self, target: &JoinTarget) -> bool {
+        self.address == target.to_string()
+    }
+
     /// Why the proxy is not used now, if it has refused a request.
     pub fn refusal(&self) -> Option<String> {
         self.proxy()?.refusal(&self.address)
