@@ -102,8 +102,6 @@ fn steps_with_kept_members() -> Vec<Message> {
         ),
         Message::from("Repeat the changes that you made after the backup, and see what is left to do: ")
             .ctl("cluster check"),
-        Message::from("The hosts return with new identities, so make a new backup at the end: ")
-            .ctl("snapshot save FILE"),
     ]
 }
 

@@ -166,6 +166,7 @@ fn removed_device_is_reported_only_if_it_was_away_and_not_stolen() {
     let problems = wait_problem(&cluster, "the cluster has removed h2");
     assert!(!problems.contains("h3") && !problems.contains("h4"), "{problems}");
     wait_prints(&cluster, &cluster.nodes[away], "status", &advice);
+    wait_prints(&cluster, &cluster.nodes[retired], "status", "the cluster has removed this host");
     assert!(!reaches(&cluster, away, 0, SERVICE));
 
     run(&cluster, &advice);

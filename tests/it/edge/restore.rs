@@ -202,6 +202,35 @@ fn only_the_listed_hosts_return_by_themselves_and_no_old_credential_works() {
 }
 
 #[test]
+fn hosts_return_to_a_second_restore_of_a_snapshot_with_the_trust_that_they_had() {
+    let mut cluster = server();
+    let _ = ctl(&cluster.nodes[0], "protect --yes --now --ssh-port 22").success();
+    let hosts = ["--restricted --label role=shop", "--label role=db"].map(|flags| {
+        let token = token(&cluster, flags);
+        let number = cluster.add_host();
+        cluster.nodes[number].set_environment(REPLICA_ONLY, "true");
+        cluster.begin_join_with(number, 0, &token);
+        wait_enforcing(&cluster, number);
+        search_quickly(&mut cluster.nodes[number]);
+        number
+    });
+    let backup = Backup::save(&cluster);
+
+    for _ in 0..2 {
+        cluster.nodes[0].stop();
+        let _ = backup.restore(&cluster, "seal.key", "--yes --node-name h1").success();
+        cluster.nodes[0].run();
+
+        hosts.into_iter().for_each(|number| wait_enforcing(&cluster, number));
+        wait_healthy(&cluster);
+        assert_eq!(
+            hosts.map(|number| cluster.member_seen_by(0, number).unwrap()["restricted"] == true),
+            [true, false]
+        );
+    }
+}
+
+#[test]
 fn device_that_is_off_during_a_restore_and_a_recovery_returns_afterwards() {
     let mut cluster = server();
     let _ = ctl(&cluster.nodes[0], "protect --yes --now --ssh-port 22").success();
@@ -211,8 +240,13 @@ fn device_that_is_off_during_a_restore_and_a_recovery_returns_afterwards() {
     search_quickly(&mut cluster.nodes[device]);
     cluster.nodes[device].stop();
 
+    // PowerShell writes the output of `ssh server cat` in this way.
+    let key =
+        format!("\u{feff}{}", fs::read_to_string(backup.file("seal.key")).unwrap().replace('\n', "\r\n"));
+    fs::write(backup.file("key.txt"), Vec::from_iter(key.encode_utf16().flat_map(u16::to_le_bytes))).unwrap();
+
     replace_server(&mut cluster);
-    let _ = backup.restore(&cluster, "seal.key", "--yes").success();
+    let _ = backup.restore(&cluster, "key.txt", "--yes").success();
     cluster.nodes[0].run();
     cluster.nodes[0].stop();
     cluster.nodes[0].set_environment("APPLIANCE_FORCE_NEW_CLUSTER", "true");

@@ -213,6 +213,7 @@ impl<'a> JoinAttempt<'a> {
         let unknown = || RemovedRecord {
             keyless: always_restricted,
             always_restricted,
+            ephemeral_seconds: host.listed.as_ref().and_then(|listed| listed.ephemeral_seconds),
             ..RemovedRecord::new(&host.name, "a restore", self.now)
         };
         add.compare.extend(host.tombstone.iter().map(Versioned::unchanged));

@@ -109,9 +109,9 @@ impl Applicant<'_> {
             && host.id == old
             && host.name == self.request.name
         {
-            return match host.approval {
-                Some(_) => Ok(Permission::Returns(Box::new(host))),
-                None => Err(host.refusal(self.cluster)?),
+            return match host.is_approved() {
+                true => Ok(Permission::Returns(Box::new(host))),
+                false => Err(host.refusal(self.cluster)?),
             };
         }
 

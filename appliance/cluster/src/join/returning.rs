@@ -2,6 +2,7 @@
 //!
 //! The cluster has removed such a host, or was restored from a snapshot that lacks it. The certificate cannot tell whether the host was
 //! stolen meanwhile, so it has no rights until an operator approves it ([`replacement`]). The host then joins as a new member.
+//! The list of hosts that a restore has shown is such an approval for each name, even if the host has got another id since the snapshot.
 
 use appliance_consensus::transport::member_cluster;
 use appliance_resources::Message;
@@ -12,7 +13,7 @@ use crate::join::refusal::JoinRefusal;
 use crate::join::replacement;
 use crate::members::cluster_handle::ClusterHandle;
 use crate::records::record_store::{RecordStoreError, Versioned};
-use crate::records::{self, MemberId, RemovedRecord};
+use crate::records::{self, MemberId, MemberRecord, RemovedRecord};
 
 /// A host that can become a member only with an approval.
 pub struct ReturningHost {
@@ -24,7 +25,9 @@ pub struct ReturningHost {
     has_restricted_certificate: bool,
     /// `None` if the snapshot lacks the host.
     pub(crate) tombstone: Option<Versioned<RemovedRecord>>,
-    pub approval: Option<Versioned<String>>,
+    pub(crate) approval: Option<Versioned<String>>,
+    /// The host with its name that the restore has listed.
+    pub(crate) listed: Option<MemberRecord>,
 }
 
 impl ReturningHost {
@@ -63,7 +66,13 @@ impl ReturningHost {
             return Ok(None);
         }
 
+        let absent = if tombstone.is_none() && cluster.is_restored()? {
+            cluster.records.absent_local()?
+        } else {
+            Vec::new()
+        };
         Ok(Some(ReturningHost {
+            listed: absent.into_iter().map(|host| host.value).find(|host| host.name == *name),
             id,
             name: name.clone(),
             cluster: of_cluster,
@@ -73,9 +82,14 @@ impl ReturningHost {
         }))
     }
 
+    pub fn is_approved(&self) -> bool {
+        self.approval.is_some() || self.listed.is_some()
+    }
+
     /// Only a record of this cluster shows that an operator trusts the host. Its certificate may be older than a restriction.
     pub(crate) fn is_restricted(&self) -> bool {
-        let recorded = self.tombstone.as_ref().and_then(|tombstone| tombstone.value.was_restricted());
+        let removed = self.tombstone.as_ref().and_then(|tombstone| tombstone.value.was_restricted());
+        let recorded = removed.or(self.listed.as_ref().map(|host| host.restricted));
 
         self.has_restricted_certificate || recorded != Some(false)
     }

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use appliance_protocol::snapshot::KeptHost;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
+use appliance_resources::text;
 use appliance_storage::{Key, SnapshotContents};
 
 use crate::data_dir::files;
@@ -73,8 +74,8 @@ impl KeepMembers {
         let what = "--keep-members needs a copy of the file pki/seal.key from the data directory of a server";
 
         let bytes = files::read(&self.seal_key)?.ok_or_else(|| format!("{shown} does not exist. {what}"))?;
-        let seal = SealKey::from_base64(&String::from_utf8_lossy(&bytes));
-        let seal = seal.map_err(|_| format!("{shown} is no seal key. {what}"))?;
+        let seal = text::decode(&bytes).ok().and_then(|text| SealKey::from_base64(&text).ok());
+        let seal = seal.ok_or_else(|| format!("{shown} is no seal key. {what}"))?;
 
         if Authorities::unseal(ca, &seal).is_err() {
             return Err(format!(

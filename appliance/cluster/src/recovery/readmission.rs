@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use appliance_consensus::{Raft, Status};
 use appliance_dataplane::test_clock;
+use appliance_resources::Message;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::data_dir::files::{self, FileError};
-use crate::data_dir::layout;
 use crate::data_dir::node_identity::NodeIdentity;
+use crate::data_dir::{layout, left_open};
 use crate::members::cluster_handle::ClusterHandle;
 use crate::records::MemberId;
 use crate::recovery::quorum_probe::{self, Found};
@@ -67,6 +68,16 @@ pub async fn run(cluster: ClusterHandle, identity: NodeIdentity) {
         }
         pause(first_request).await;
     }
+}
+
+/// What a removed host says about itself, unless it has the words of its cluster or was retired with `leave --open`.
+pub fn describe_removal(cluster: &ClusterHandle) -> Option<Message> {
+    let is_explained = !cluster.alarms.messages_of(ALARM).is_empty() || left_open::is_set(&cluster.data_dir);
+    let removal = Message::from(
+        "the cluster has removed this host, so it keeps its last rules. With a new token, it can join again: ",
+    );
+
+    (cluster.removed && !is_explained).then(|| removal.ctl("join HOST:PORT --token TOKEN"))
 }
 
 /// Raises the alarm for a refusal, or joins through the member that was found. Returns whether the node restarts for that.

@@ -121,7 +121,8 @@ fn message(record: &CaRecord) -> &'static str {
         (CaPhase::Stable, false) => {
             "all members use the new CA, and still accept certificates of the old CA. Create new kubeconfigs and \
              certificates for all clients. Then run \"appliance ctl ca rotate --finish\", which makes the old ones \
-             and unused join tokens invalid. Bearer tokens stay valid, but need a new kubeconfig"
+             and unused join tokens invalid. Bearer tokens stay valid, but need a new kubeconfig. Then make a new \
+             backup with pki/seal.key, because the hosts would not return to an older one"
         }
         (CaPhase::Distributing, _) => "the members receive the new CA; clients need no change yet",
         (CaPhase::Issuing, _) => "the members receive certificates of the new CA; clients need no change yet",

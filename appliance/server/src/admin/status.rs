@@ -105,9 +105,12 @@ fn add_awaited_hosts(cluster: &ClusterHandle, status: &mut ClusterStatus) -> Res
     status.keeps_members = !status.not_returned.is_empty() && cluster.is_restored()?;
     if status.keeps_members {
         let names = trust_notes::names(status.not_returned.iter().map(|host| &host.name)).unwrap_or_default();
-        let alarm = Message::from(format!("these hosts have not returned since the restore, and keep their last rules: {names}. "))
-            .then("Each comes back when it runs and reaches this cluster at the old address, at most 30 minutes later. ")
-            .then("Only if one will never return: ")
+        let alarm = Message::from(format!("these hosts have not returned since the restore: {names}. "))
+            .then("Each keeps its last rules, and comes back within 30 minutes if it reaches this cluster at an old address. ")
+            .then("A host that has lost its data may be open. It needs a token, and so do all hosts if the CA was replaced after the ")
+            .then("snapshot; leave out --restricted for a server: ")
+            .ctl("token create --node-name NAME --restricted")
+            .then(". Only if a host will never return: ")
             .ctl("member remove NAME --purge");
         status.add_alarms([alarm]);
     }

@@ -25,8 +25,8 @@ pub(super) fn of_node(cluster: &ClusterHandle, role: Role, uri: Option<&str>) ->
         && let Some(host) = ReturningHost::find(cluster, &role, uri)?
     {
         return Ok(host
-            .approval
-            .map(|_| (Role::Restricted(name.clone()), Provenance::of_member(host.id, name))));
+            .is_approved()
+            .then(|| (Role::Restricted(name.clone()), Provenance::of_member(host.id, name))));
     }
 
     let id = match uri {

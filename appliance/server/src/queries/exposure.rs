@@ -178,6 +178,7 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
         for alarm in [lost_data::ALARM, periodic_snapshots::ALARM, readmission::ALARM, replaced_host::ALARM] {
             host.alarms.extend(api.cluster().alarms.messages_of(alarm));
         }
+        host.alarms.extend(readmission::describe_removal(api.cluster()));
     }
     for host in &mut status.hosts {
         host.problems.extend(host.alarms.iter().map(Message::to_string));
