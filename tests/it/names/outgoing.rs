@@ -47,10 +47,12 @@ fn first_packet_to_each_new_address_passes_and_nothing_else_does() {
 fn only_the_answer_to_the_question_teaches() {
     let internet = with_names();
     let resolver = &internet.resolver;
-    resolver.set("deb.example.org", Record::Alias("mirror.example.net"));
+
+    // The node looks up each exact name of a rule by itself, at an unknown moment. So the first name matches the wildcard.
+    resolver.set("www.pay.example.com", Record::Alias("mirror.example.net"));
     resolver.set("mirror.example.net", Record::Alias("edge.cdn.example"));
     assert!(!internet.learns("edge.cdn.example"), "no response has named this target yet");
-    assert!(internet.learns("deb.example.org"));
+    assert!(internet.learns("www.pay.example.com"));
     assert!(internet.learns("edge.cdn.example"), "a cache can refresh only the target");
 
     resolver.set("bad.pay.example.com", Record::Malformed);
