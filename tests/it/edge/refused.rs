@@ -241,9 +241,9 @@ fn token_for_one_name_applies_only_if_it_is_newer_than_the_protection_and_the_re
     run(&cluster, "allow 81/tcp --to h2 --remove");
     run(&cluster, "member restrict h2 --yes");
     let mut join_again = |flags: Option<&str>| {
+        cluster.nodes[DEVICE].stop();
         run(&cluster, "member remove h2 --yes");
         let token = flags.map_or(old.clone(), |flags| token(&cluster, flags));
-        cluster.nodes[DEVICE].stop();
         let _ = reset(&cluster, DEVICE, &["--open"]).success();
         cluster.begin_join_with(DEVICE, 0, &token);
 

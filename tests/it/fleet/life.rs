@@ -79,6 +79,10 @@ impl<'a> Life<'a> {
         };
         life.fleet.server.node.skip_time("expiry", Duration::from_secs(120));
         life.boot_server();
+        eventually_true("the feature level to rise", || {
+            life.fleet.status()["featureLevel"].as_u64() > Some(0)
+        });
+
         RULES.iter().for_each(|rule| life.fleet.script(rule));
         life
     }
