@@ -290,7 +290,7 @@ impl<'a> Life<'a> {
             shown = self.fleet.server.node.view("cluster check").out;
         }
 
-        let advice = Regex::new(r"appliance (token create[^`\n]*)").unwrap();
+        let advice = Regex::new(&format!(r"appliance (token create --node-name {name}[^`\n]*)")).unwrap();
         let line = advice.captures(&shown).unwrap_or_else(|| panic!("no advice in {shown}"));
         self.reset_and_join(number, &line[1]);
     }
