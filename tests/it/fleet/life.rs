@@ -261,7 +261,7 @@ impl<'a> Life<'a> {
 
     fn fill_disk(&mut self, number: usize) {
         self.switch_on(number);
-        self.fleet.machines[number].set_disk_full(true);
+        self.fleet.machines[number].fill_disk();
         self.change_own_port(number);
         self.fleet.allow_what_the_store_allows();
 
@@ -269,7 +269,7 @@ impl<'a> Life<'a> {
         self.fleet.wait("some time with a full disk", |_| {
             (start.elapsed() >= FULL_DISK_TIME).then_some(()).ok_or(())
         });
-        self.fleet.machines[number].set_disk_full(false);
+        self.fleet.machines[number].free_disk();
     }
 
     fn remove_away(&mut self, number: usize, purges: bool) {

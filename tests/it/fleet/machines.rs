@@ -15,6 +15,9 @@ use serde_json::Value;
 
 const DISK_MEGABYTES: u32 = 1_024;
 
+/// What is left on a full disk, so that a write can also fail in its middle.
+const LAST_BYTES: u64 = 16 * 1_024;
+
 /// The pause after which a node that has ended is started again.
 const RESTART_PAUSE: Duration = Duration::from_millis(1_500);
 
@@ -109,21 +112,21 @@ impl<'a> Machine<'a> {
 
     /// Copies the disk as a hypervisor does, while the machine is paused.
     pub(super) fn save_image(&self, image: &Path) {
-        self.node.signal(Signal::STOP);
-        appliance_tests::eventually::eventually_true("the node to pause", || self.node.is_stopped());
-
-        copy(&self.node.data_dir(), image);
-        self.node.signal(Signal::CONT);
+        self.pause_for(|| copy(&self.node.data_dir(), image));
     }
 
-    pub(super) fn set_disk_full(&self, is_full: bool) {
-        let system = rustix::fs::statvfs(self.node.data_dir()).unwrap();
-        let used = (system.f_blocks - system.f_bfree) * system.f_frsize;
+    /// The kernel refuses a size below the used space, so the node must not write meanwhile.
+    pub(super) fn fill_disk(&self) {
+        self.pause_for(|| {
+            let system = rustix::fs::statvfs(self.node.data_dir()).unwrap();
+            let used = (system.f_blocks - system.f_bfree) * system.f_frsize;
 
-        // The node can still write until the new size applies.
-        let size =
-            if is_full { format!("size={}", used + 16 * 1_024) } else { format!("size={DISK_MEGABYTES}m") };
-        self.disk.remount(&size);
+            self.disk.remount(&format!("size={}", used + LAST_BYTES));
+        });
+    }
+
+    pub(super) fn free_disk(&self) {
+        self.disk.remount(&format!("size={DISK_MEGABYTES}m"));
     }
 
     /// Runs `appliance` on this host with the data directory of its stopped node.
@@ -149,6 +152,14 @@ impl<'a> Machine<'a> {
     /// A node that waits for its join responds late.
     fn api(&self) -> Api {
         self.node.api().with_timeout(Duration::from_secs(2))
+    }
+
+    fn pause_for(&self, work: impl FnOnce()) {
+        self.node.signal(Signal::STOP);
+        appliance_tests::eventually::eventually_true("the node to pause", || self.node.is_stopped());
+
+        work();
+        self.node.signal(Signal::CONT);
     }
 
     fn forget_memory(&self) {
