@@ -98,6 +98,7 @@ impl Fleet<'_> {
         for device in self.running() {
             self.devices[device].enforced = self.expected(device, &Probe::OWN);
             self.devices[device].last_step = Some(step);
+            self.devices[device].has_lost_nothing = false;
         }
         self.may_be_open = std::array::from_fn(|device| self.expected_with_server(device));
     }
@@ -198,9 +199,9 @@ impl Fleet<'_> {
     }
 
     fn has_reported(&self, number: usize, reports: &[String]) -> Result<(), String> {
-        let Device { name, enforced, .. } = &self.devices[number];
+        let Device { name, enforced, has_lost_nothing, .. } = &self.devices[number];
         let is_member = self.member(name).is_some_and(|member| member["reachable"] == true);
-        let differs = *enforced != self.store.allows(name, &Probe::OWN);
+        let differs = !has_lost_nothing && *enforced != self.store.allows(name, &Probe::OWN);
 
         match is_member && (!differs || reports.iter().any(|report| report.contains(name))) {
             true => Ok(()),
@@ -216,7 +217,7 @@ impl Fleet<'_> {
         let given = self.devices[number].given.unwrap();
         self.store.names.entry(name.clone()).or_insert(Name::new(given));
 
-        let opening = &self.store.allows(&name, &Probe::OWN) - &self.devices[number].enforced;
+        let opening = &self.store.allows(&name, &Probe::OWN) - &self.may_be_open[number];
         self.require(
             opening.is_empty() || plan.contains(&name),
             &format!("the plan does not show {opening:?} of {name}"),
@@ -379,6 +380,9 @@ impl Fleet<'_> {
         let own = match device.given {
             None => Probe::OWN.into(),
             Some(_) if device.is_on && !device.is_ahead_of(&self.store) => self.expected(number, &Probe::OWN),
+            Some(_) if device.has_lost_nothing && device.is_ahead_of(&self.store) => {
+                &device.enforced | &self.expected(number, &Probe::OWN)
+            }
             Some(_) => device.enforced.clone(),
         };
 

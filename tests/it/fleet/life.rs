@@ -253,7 +253,8 @@ impl<'a> Life<'a> {
         self.fleet.server.shut_down();
         self.fleet.machines[number].start();
         self.fleet.wait("the device to enforce its own copy", |fleet| {
-            fleet.machines[number].enforces().then_some(()).ok_or(())
+            let machine = &fleet.machines[number];
+            (machine.enforces() || machine.has_rules_of_unknown_age()).then_some(()).ok_or(())
         });
         self.fleet.wait("one more look", |_| Ok::<_, ()>(()));
         self.boot_server();
@@ -386,7 +387,12 @@ impl<'a> Life<'a> {
     /// The person who brings an older server back has asked for its older rules.
     fn return_to_backup(&mut self) {
         let backup = self.backup.as_ref().unwrap();
-        self.fleet.store = backup.store.clone();
+        let Fleet { devices, store, .. } = &mut self.fleet;
+        for device in devices.iter_mut().filter(|device| !device.is_ahead_of(store)) {
+            device.has_lost_nothing = device.enforced == backup.store.allows(&device.name, &Probe::OWN);
+        }
+
+        *store = backup.store.clone();
         self.tokens = backup.tokens.clone();
         self.fleet.may_be_open.iter_mut().for_each(|open| open.extend(Probe::OF_SERVER));
 

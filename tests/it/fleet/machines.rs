@@ -142,6 +142,11 @@ impl<'a> Machine<'a> {
         self.api().metric("appliance_enforcing").is_ok_and(|value| value > Some(0.0))
     }
 
+    /// After a crash just after a change, the node saves the rules in the kernel, and keeps them until it reaches a leader.
+    pub(super) fn has_rules_of_unknown_age(&self) -> bool {
+        !self.node.data_dir().join("dataplane/revision").exists()
+    }
+
     /// Null if the node does not respond.
     pub(super) fn history_hash(&self) -> Value {
         self.api()

@@ -85,6 +85,8 @@ pub(super) struct Device {
     pub(super) last_step: Option<usize>,
     /// Whether the cluster has deleted or never had the protection that the device enforces.
     pub(super) is_forgotten: bool,
+    /// Whether the changes that the cluster has lost made no difference to it. It may then follow later changes without a report.
+    pub(super) has_lost_nothing: bool,
 }
 
 impl Client {
@@ -182,6 +184,7 @@ impl Device {
             enforced: Probes::new(),
             last_step: None,
             is_forgotten: false,
+            has_lost_nothing: false,
         }
     }
 
