@@ -67,6 +67,23 @@ impl Divergence {
         }
     }
 
+    /// The highest reported revision that this member has not reached.
+    pub(crate) fn awaited_revision(&self) -> Option<u64> {
+        self.ahead.values().map(|data| data.revision).max()
+    }
+
+    /// This member has applied all entries that have led others to `revision`. So its data differs from each report up to there that it
+    /// has not reached.
+    pub(crate) fn require_revision(&mut self, revision: u64, own_revision: u64) {
+        self.ahead.retain(|from, data| {
+            let is_missed = own_revision < data.revision && data.revision <= revision;
+            if is_missed {
+                self.comparisons.insert(*from, Comparison { equal: false, revision: data.revision });
+            }
+            !is_missed
+        });
+    }
+
     /// The state was replaced, so the earlier comparisons do not apply to it.
     pub(crate) fn reset(&mut self) {
         *self = Divergence::default();

@@ -13,6 +13,7 @@ use super::{
     process::{Input, Process, Request, data_dir_of},
     rng::Rng,
     state_machine::{History, TestStateMachine},
+    test_state::CONDITIONAL,
 };
 use crate::config::Config;
 use crate::message::{LeaderRequest, MemberChange, Payload};
@@ -42,8 +43,7 @@ struct Cluster<'a> {
 }
 
 impl<'a> Cluster<'a> {
-    fn new(folder: &'a Path, mut rng: Rng) -> Cluster<'a> {
-        let voters = if rng.percent(50) { vec![1] } else { vec![1, 2, 3] };
+    fn new(folder: &'a Path, rng: Rng, voters: Vec<u64>) -> Cluster<'a> {
         let mut cluster = Cluster {
             folder,
             rng,
@@ -197,7 +197,8 @@ impl<'a> Cluster<'a> {
 fn run_schedule(seed: u64) -> bool {
     let folder = folder_in_memory();
     let mut rng = Rng::for_simulation(seed);
-    let mut cluster = Cluster::new(folder.path(), rng.fork());
+    let voters = if rng.percent(50) { vec![1] } else { vec![1, 2, 3] };
+    let mut cluster = Cluster::new(folder.path(), rng.fork(), voters);
     let reverted: Vec<u64> = (1..=rng.between(1, cluster.voters.len() as u64)).collect();
     let is_minority = 2 * reverted.len() < cluster.voters.len();
 
@@ -253,4 +254,32 @@ fn no_node_goes_on_with_other_data_than_its_leader() {
     let seeds = number_from_env("SIM_REVERTS").unwrap_or(SEEDS);
     let with_loss = (1..=seeds).filter(|seed| run_schedule(*seed)).count();
     assert!(with_loss as u64 > seeds / 3, "only {with_loss} schedules have lost committed writes");
+}
+
+/// Both histories have an entry of the same term at the same index, so their logs seem to match. The next entry changes nothing in the
+/// lost history, whose nodes therefore never reach the revision at which they would compare their hashes.
+#[test]
+fn node_that_cannot_reach_the_revision_of_its_leader_stops() {
+    let folder = folder_in_memory();
+    let mut cluster = Cluster::new(folder.path(), Rng::for_simulation(1), vec![1]);
+    let image = cluster.running[&1].disk.image();
+
+    cluster.request(Request::Write(CONDITIONAL));
+    cluster.pass(SETTLE_TICKS);
+    let newer = cluster.stop(1).expect("it runs");
+    cluster.start(1, &newer);
+    cluster.pass(SETTLE_TICKS);
+
+    let away = [LEARNER, REPLICA].map(|id| (id, cluster.running.remove(&id).expect("it runs")));
+    cluster.stop(1);
+    cluster.start(1, &image);
+    cluster.pass(SETTLE_TICKS);
+    cluster.request(Request::Write(0));
+    cluster.request(Request::Write(CONDITIONAL));
+    cluster.pass(SETTLE_TICKS);
+
+    cluster.running.extend(away);
+    cluster.set_source(Some(1));
+    cluster.pass(SETTLE_TICKS);
+    assert_eq!(cluster.diverged, [LEARNER, REPLICA].into());
 }

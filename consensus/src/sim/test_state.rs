@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 /// Keys that commands write to.
 const KEYS: u64 = 8;
 
+/// A write of this number changes nothing if the state has it, like a transaction whose condition fails.
+pub(crate) const CONDITIONAL: u64 = u64::MAX;
+
 /// The state. It is small, because it is copied at every entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TestState {
@@ -17,7 +20,10 @@ pub(crate) struct TestState {
 impl TestState {
     pub(crate) fn apply(&mut self, index: u64, command: &[u8]) {
         self.applied = index;
-        if let Some(number) = number(command) {
+
+        let is_refused =
+            |number: u64| number == CONDITIONAL && self.values.get(&(number % KEYS)) == Some(&number);
+        if let Some(number) = number(command).filter(|number| !is_refused(*number)) {
             self.revision += 1;
             self.history_hash =
                 (self.history_hash ^ number).wrapping_mul(0x0000_0100_0000_01b3).rotate_left(23);
