@@ -256,3 +256,41 @@ fn device_that_is_off_during_a_restore_and_a_recovery_returns_afterwards() {
     wait_enforcing(&cluster, device);
     wait_healthy(&cluster);
 }
+
+#[test]
+fn device_that_restarts_while_a_new_cluster_answers_at_its_address_returns_after_the_restore() {
+    let mut cluster = server();
+    let _ = ctl(&cluster.nodes[0], "protect --yes --now --ssh-port 22").success();
+
+    // The device knows the server only by an address that its router forwards, and that no member advertises.
+    let mut site = Site::new(&cluster, 0, "6443");
+    let address = "192.168.1.1:6443";
+    let forwarding = format!(
+        "nft 'add chain router entry {{ type nat hook prerouting priority -100; }}
+        add rule router entry ip daddr 192.168.1.1 tcp dport 6443 dnat to {}'",
+        cluster.hosts[0].ipv4
+    );
+    assert_eq!(site.router.namespace.shell(&forwarding), "");
+
+    let _listeners = Listeners::new(&site.device.namespace, &[SERVICE]);
+    let _ = site.join(&cluster, address).success();
+    site.node.set_argument("--join", address);
+    search_quickly(&mut site.node);
+    let backup = Backup::save(&cluster);
+
+    for _ in 0..2 {
+        replace_server(&mut cluster);
+        cluster.nodes[0].run();
+        site.node.stop();
+        site.node.spawn();
+        wait_prints(&cluster, &site.node, "get nodes --stale", "shop0");
+        assert!(!accepts(&site, SERVICE), "the device is open");
+
+        cluster.nodes[0].stop();
+        let _ = backup.restore(&cluster, "seal.key", "--yes").success();
+        cluster.nodes[0].run();
+
+        wait_healthy(&cluster);
+        assert_eq!(members(&cluster), ["h1", "shop0"]);
+    }
+}
