@@ -49,12 +49,20 @@ impl Judge<'_> {
             || self.network.forwards(packet.source.ip())
             || (is_bridged && self.after.forwards(packet));
 
-        let is_balanced = packet.translated_to.is_some()
-            && matches!(packet.path, Path::Through { .. })
-            && !self.network.is_own(packet.destination.ip());
-        let is_forwarded = rule.is_for_forwarding() || (rule.is_before_nat() && is_balanced);
+        let is_forwarded =
+            rule.is_for_forwarding() || (rule.is_before_nat() && self.has_server_behind(packet));
 
         is_forwarded && !self.is_nat(rule.policy) && is_open && kernel_forwards
+    }
+
+    /// Whether the client has dialled a load balancer, or a machine in an inner network. An address that merely leads back to the
+    /// uplink is usually a floating one, for which this host is the standby.
+    fn has_server_behind(&self, packet: &Packet) -> bool {
+        let Path::Through { to, .. } = &packet.path else { return false };
+        let dialled = packet.destination.ip();
+        let is_inner = !self.network.routing.uplinks(Family::of_address(dialled)).contains(&to.as_str());
+
+        !self.network.is_own(dialled) && (packet.translated_to.is_some() || is_inner)
     }
 
     /// Whether this is the rule that lets the pods of Kubernetes keep their network. It restricts nothing, and its author does not expect
