@@ -4,6 +4,8 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
+use crate::address::Family;
+
 /// Whether an address of a guest bridge has a meaning only inside its host, as 172.17.0.1 has. If one of the `members` of the
 /// cluster is a guest there, it knows the host by this address.
 pub fn is_internal_bridge_address(address: IpNet, mut members: impl Iterator<Item = IpAddr>) -> bool {
@@ -24,4 +26,9 @@ pub fn is_public(address: IpAddr) -> bool {
         }
         IpAddr::V6(address) => address.segments()[0] >> 13 == 1,
     }
+}
+
+/// An address for documentation, which stands for everybody in the internet.
+pub fn anybody(family: Family) -> IpAddr {
+    family.select(IpAddr::from([203, 0, 113, 1]), IpAddr::from([0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 1]))
 }

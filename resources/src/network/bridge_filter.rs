@@ -96,6 +96,22 @@ impl HostNetwork {
             })
     }
 
+    /// Whether a machine is at a bridge whose packets meet no rule. It then reaches the guests there even if it is blocked.
+    pub fn is_at_unfiltered_bridge(&self, machine: IpAddr) -> bool {
+        let family = Family::of_address(machine);
+        let arriving = self.possible_arrivals(machine, family.unspecified());
+
+        // Without an address on a bridge, the host cannot tell who is behind its network card.
+        let is_open_to_all = |name: &str| {
+            let has_card = self.interfaces.values().any(|port| port.port_of.as_deref() == Some(name));
+            has_card && self.bridged_networks(name, family).nets.is_empty()
+        };
+
+        let mut unfiltered =
+            self.interfaces.keys().filter(|name| self.filters_bridge(name, family) == Some(false));
+        unfiltered.any(|name| arriving.contains(&name.as_str()) || is_open_to_all(name))
+    }
+
     /// The networks of the host on a bridge.
     pub fn bridged_networks(&self, name: &str, family: Family) -> BridgedNetworks {
         let addresses = self.interfaces.get(name).into_iter().flat_map(|bridge| &bridge.addresses);

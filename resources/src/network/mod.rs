@@ -31,7 +31,7 @@ mod summary;
 mod tests;
 mod translation;
 
-pub use self::address::{is_internal_bridge_address, is_public};
+pub use self::address::{anybody, is_internal_bridge_address, is_public};
 pub use self::bridge_filter::{BridgedNetworks, ForwardedEnds};
 pub use self::bridges::ContainerNetworks;
 pub use self::foreign_ban::{BanHook, ForeignBan};

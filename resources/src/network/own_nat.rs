@@ -8,6 +8,7 @@ use ipnet::IpNet;
 use super::host::HostNetwork;
 use crate::address::Family;
 use crate::host::nat::{NatCondition, NatRule, NatTarget};
+use crate::is_visible_to_others;
 use crate::nat::{self, Nat, NewSource, PortForward, can_be_gateway};
 use crate::packet::stage::InterfaceSide;
 use crate::packet::{Packet, TCP};
@@ -78,6 +79,18 @@ impl HostNetwork {
     /// The interface at which the packets for the target of a forward leave. `None` without a route.
     pub fn interface_to(&self, target: IpAddr) -> Option<&str> {
         self.leaving(None, target, target).first().copied()
+    }
+
+    /// The interface that has the network of a target, if no route leads there. That is the case while the interface is down.
+    pub fn unrouted_link_of(&self, target: IpAddr) -> Option<&str> {
+        let has_route =
+            self.routing.routes.iter().any(|route| !route.is_default() && route.to.contains(&target));
+        if has_route || self.is_own(target) || !is_visible_to_others(&target) {
+            return None;
+        }
+
+        let (link, _) = self.links().find(|(_, net)| net.contains(&target))?;
+        (self.interface_to(target) != Some(link)).then_some(link)
     }
 
     /// The source that our NAT gives to a packet. `None` if the source stays.

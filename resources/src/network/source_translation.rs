@@ -2,12 +2,16 @@
 
 use std::net::IpAddr;
 
+use ipnet::IpNet;
+
+use super::address::anybody;
 use super::host::HostNetwork;
 use super::own_nat::OWN_NAT_TABLE;
 use super::translation::Arrival;
+use crate::address::Family;
 use crate::host::source_nat::{SourceCondition, SourceTarget};
-use crate::packet::Packet;
 use crate::packet::stage::InterfaceSide;
+use crate::packet::{Packet, Path, TCP};
 use crate::rule::interface::{ANY, matches};
 use crate::three_valued::all;
 
@@ -79,6 +83,26 @@ impl HostNetwork {
             found: found.filter(|_| source != packet.source.ip()),
             doubt: possible.into_iter().find(|(_, address)| *address != Some(source)).map(|(table, _)| table),
         }
+    }
+
+    /// The table whose rule takes the clients of a masquerading first, and gives them another source than this one. Many hypervisors
+    /// have such a rule for all guests. The clients are those in the networks `from`, or else those at the interfaces `on`.
+    pub fn earlier_source_table(&self, source: IpAddr, on: &[String], from: &[IpNet]) -> Option<&str> {
+        if self.source_nat.is_empty() {
+            return None;
+        }
+
+        let family = Family::of_address(source);
+        let links = self.links().filter(|(name, _)| on.iter().any(|on| on == name)).map(|(_, net)| net);
+        let client = from.iter().copied().chain(links).find(|net| Family::of(net) == family)?.addr();
+
+        let server = anybody(family);
+        let path = Path::between(self.interface_to(client), self.interface_to(server));
+        let packet = Packet::new(path, TCP, (client, 0).into(), (server, 0).into());
+
+        // The kernel chooses among the IPv6 addresses of an interface by rules that the host does not report.
+        let (table, address) = self.foreign_source_translation(&packet).found?;
+        (address != source || family == Family::V6).then_some(table)
     }
 
     /// `None` if the packet stays in the host, or if the host has no rule for it.

@@ -225,3 +225,47 @@ fn deny_for_a_guest_names_the_missing_filter_until_it_is_there() {
         eventually(line, || host.pipe(line), |printed| !printed.contains("needs the module br_netfilter"));
     }
 }
+
+#[test]
+fn block_names_the_missing_filter_while_the_client_reaches_the_guest() {
+    let Some(host) = Hypervisor::new("") else { return };
+    let _ = host.view(PROTECT);
+    let _ = host.view(KEEP);
+
+    let gap = "the block needs the module br_netfilter on h1";
+    assert!(!host.view(&format!("status {}", CLIENT[0])).contains(gap));
+    for client in CLIENT {
+        assert!(host.pipe(&format!("block {client} --wait")).contains(gap), "{client}");
+    }
+
+    let check = |is_reached: [bool; 2]| {
+        host.check(is_reached);
+
+        for (client, is_reached) in CLIENT.into_iter().zip(is_reached) {
+            let status = format!("status {client}");
+            let replies = [host.view(&status), host.pipe(&status), host.pipe(&format!("block {client}"))];
+
+            assert!(replies.iter().all(|reply| reply.contains(gap) == is_reached), "{replies:?}");
+        }
+    };
+    check([true; 2]);
+
+    let _ = host.testbed.h1.namespace.shell("sysctl -qw net.bridge.bridge-nf-call-ip6tables=1");
+    check([true, false]);
+
+    let _ = host.testbed.h1.namespace.shell(FILTER);
+    check([false; 2]);
+}
+
+#[test]
+fn block_names_a_bridge_without_an_address_only_if_it_has_a_card() {
+    let settings = "ip link set vmbr0 type bridge nf_call_iptables 1
+        ip link add vmbr5 up type bridge; ip link add eth5 up master vmbr5 type veth peer name outer";
+    let Some(host) = Hypervisor::new(settings) else { return };
+    let names_gap = || host.pipe("block 198.51.100.7 --dry-run").contains("br_netfilter");
+
+    eventually_true("the warning", names_gap);
+
+    host.testbed.h1.namespace.ip(&["link", "delete", "eth5"]);
+    eventually_true("the end of the warning", || !names_gap());
+}

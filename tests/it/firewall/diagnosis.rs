@@ -8,6 +8,7 @@ use appliance_tests::eventually::{eventually, eventually_true};
 use appliance_tests::netns::Host;
 use appliance_tests::node::Node;
 use appliance_tests::packets;
+use appliance_tests::testbed::Testbed;
 
 use super::{assert_has, change, ctl, protected};
 
@@ -220,4 +221,91 @@ fn whole_address_names_what_else_its_host_does() {
         "sysctl -qw net.ipv4.conf.eth0.promote_secondaries=1; ip address delete 172.17.0.2/16 dev eth0";
     assert_eq!(host.shell(lose), "");
     wait_for_view(node, "status", "172.17.0.61, which is now the only such address of h1");
+}
+
+/// h1 with second addresses at its uplink, and with the networks 10.0.1.0/24 and fd77::/64 at the bridge vmbr1.
+fn hypervisor() -> Testbed {
+    let testbed = protected();
+    let script = format!(
+        "ip address add 172.17.0.61/16 dev eth0; ip route replace default via 172.17.0.9
+        ip address add fd78::7/64 dev eth0 nodad; ip -6 route replace default via {}
+        ip link add vmbr1 up type bridge; ip link add veth7 up master vmbr1 type veth peer name guest; ip link set guest up
+        ip address add 10.0.1.1/24 dev vmbr1; ip address add fd77::1/64 dev vmbr1 nodad",
+        testbed.x.ipv6
+    );
+
+    assert_eq!(testbed.h1.namespace.shell(&script), "");
+    testbed
+}
+
+#[test]
+fn source_of_a_rule_is_missed_while_another_table_masquerades() {
+    let testbed = hypervisor();
+    let (node, host) = (&testbed.node, &testbed.h1.namespace);
+
+    for (family, source, machine, server) in [
+        ("ip", "172.17.0.61", "10.0.1.2", "198.51.100.7:80"),
+        ("ip6", "fd78::7", "fd77::2", "[2001:db8::7]:80"),
+    ] {
+        let rule = format!("masquerade --from {machine} --out-on eth0 --source {source} --wait");
+        let words = format!("cannot set the source {source} on h1");
+        let lines =
+            ["status".to_owned(), "cluster check".to_owned(), format!("trace {machine} {server} --via h1")];
+
+        assert_eq!(host.shell("sysctl -qw net.ipv6.conf.all.forwarding=1"), "");
+        change(node, &rule);
+        assert!(lines.iter().all(|line| !view(node, line).contains(&words)));
+
+        let chain = "chain out { type nat hook postrouting priority 100; oifname eth0 masquerade; }";
+        assert_eq!(host.shell(&format!("nft 'table {family} old {{ {chain}; }}'")), "");
+        for line in &lines {
+            wait_for_view(node, line, &words);
+        }
+        assert_has(&view(node, &rule), &["chooses the source of these connections"]);
+
+        assert_eq!(host.shell(&format!("nft delete table {family} old")), "");
+        eventually_true("the end of the remark", || {
+            lines.iter().all(|line| !view(node, line).contains(&words))
+        });
+    }
+}
+
+#[test]
+fn forward_names_the_interface_of_its_target_while_that_is_down() {
+    let testbed = hypervisor();
+    let (node, host) = (&testbed.node, &testbed.h1.namespace);
+    let rules = ["port-forward 81/tcp --to 10.0.1.2 --masquerade", "port-forward 82/tcp --to 10.0.1.3"];
+    let words = "whose interface is down";
+
+    for rule in rules {
+        change(node, rule);
+    }
+    change(node, "port-forward 83/tcp --to 10.5.0.2 --masquerade");
+    assert!(!view(node, "status").contains("leads to"));
+
+    assert_eq!(host.shell("ip link set vmbr1 down"), "");
+    for (rule, port) in rules.into_iter().zip([81, 82]) {
+        assert_has(&view(node, rule), &["check whether that interface is up"]);
+        wait_for_view(node, &format!("status {port}"), words);
+        wait_for_view(node, &format!("trace 172.17.0.9 h1:{port}"), words);
+    }
+    assert!(!view(node, "status 83").contains("leads to"));
+
+    assert_eq!(host.shell("ip link set vmbr1 up"), "");
+    eventually_true("the end of the remark", || !view(node, "status").contains(words));
+}
+
+#[test]
+fn ban_for_forwarded_packets_misses_a_port_that_nat_changes() {
+    let testbed = hypervisor();
+    let chain = "chain banned { type filter hook forward priority 0; ip saddr 198.51.100.7 tcp dport { 443, 8080 } drop; }";
+    assert_eq!(testbed.h1.namespace.shell(&format!("nft 'table ip old {{ {chain}; }}'")), "");
+
+    change(&testbed.node, "port-forward 443/tcp --to 10.0.1.2");
+    change(&testbed.node, "port-forward 8080/tcp --to 10.0.1.2:80");
+    wait_for_view(
+        &testbed.node,
+        "status 198.51.100.7",
+        "but not those that NAT sends from 8080/tcp to another port",
+    );
 }

@@ -1,11 +1,14 @@
 //! The node's own warnings about a planned command. They need its clock, its state or the evaluator, which the planner lacks.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
-use appliance_analysis::diagnosis::OpenedPorts;
+use appliance_analysis::diagnosis::{OpenedPorts, block_gap};
 use appliance_analysis::effects::Change;
 use appliance_analysis::evaluator::Changes;
 use appliance_analysis::tracer::Tracer;
+use appliance_cluster::records::host_network;
+use appliance_planner::block::Block;
 use appliance_planner::plan::{Operation, Plan, StatedRule};
 use appliance_planner::request::Request;
 use appliance_registry::error::ApiError;
@@ -28,6 +31,9 @@ const NARROWED_HOSTS_MAX: usize = 10;
 
 /// With more rules in one command, the hosts are not asked for their sockets.
 const DIAGNOSED_RULES_MAX: usize = 32;
+
+/// A block is compared with the networks of this host and of so many others.
+const DIAGNOSED_HOSTS_MAX: usize = 16;
 
 /// `baseline` has the policy before the write, if the command can have side effects.
 pub(super) async fn run(
@@ -56,6 +62,10 @@ pub(super) async fn run(
             found.extend(Box::pin(of_sockets(api, plan, &before)).await);
         }
         found.extend(Box::pin(baseline.warnings(Change::of_plan(plan))).await);
+    }
+    if let Request::Block(Block::Addresses { nets, by: None, .. }) = command.request {
+        let clients = Vec::from_iter(nets.iter().take(DIAGNOSED_RULES_MAX).map(|net| net.addr()));
+        found.extend(of_block(api, &clients)?);
     }
     if api.keeps_last_rules() {
         let message = Message::from(&api.options.node_name)
@@ -90,6 +100,21 @@ async fn of_sockets(api: &Api, plan: &Plan, before: &Tracer) -> Vec<CommandWarni
     let opened = OpenedPorts::of_policies(before, added, &api.options.node_name);
 
     opened.warnings(&host_facts::ask(api, opened.inquiry()).await)
+}
+
+/// Warns of the guests that blocked clients still reach. The bans of programs come too often for this check.
+fn of_block(api: &Api, clients: &[IpAddr]) -> Result<Option<CommandWarning>, ApiError> {
+    let members = queries::traffic::members(api)?;
+    let hosts = members.iter().take(DIAGNOSED_HOSTS_MAX).chain([&api.options.node_name]);
+
+    let mut networks = Vec::new();
+    for host in hosts {
+        networks
+            .extend(host_network::read(api.registry.reader(), host)?.map(|network| (host.as_str(), network)));
+    }
+
+    let gap = block_gap(clients, networks.iter().map(|(host, network)| (*host, network)));
+    Ok(gap.map(|text| CommandWarning::new(WarningReason::NotEnforced, text)))
 }
 
 /// Those warnings of a transaction that the planner does not have: all for the objects of users, which a rollback writes, and those

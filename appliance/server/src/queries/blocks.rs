@@ -94,7 +94,9 @@ pub(super) async fn of_address(
             notes.push("This node cannot reach a leader, so its blocks may be old.".to_owned());
         }
 
-        let remarks = Diagnosis { tracer: &policy.tracer, facts: &facts }.of_client(address, &hosts);
+        let diagnosis = Diagnosis { tracer: &policy.tracer, facts: &facts };
+        let mut remarks = diagnosis.of_client(address, &hosts);
+        remarks.block_gap = diagnosis.gap_of_blocks(address, &verdict);
         Ok(AddressStatus { verdict, notes, remarks })
     })
     .await?

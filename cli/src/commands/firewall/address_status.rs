@@ -40,6 +40,7 @@ pub(super) async fn print(
             let status: AddressStatus = decode(&status)?;
             env.console.out(&describe(&status));
             status.remarks.obstacles.into_iter().for_each(|obstacle| env.console.warn(obstacle));
+            status.remarks.block_gap.into_iter().for_each(|gap| env.console.warn(gap));
         }
     }
     Ok(())
@@ -50,6 +51,7 @@ fn view(screen: Screen, AddressStatus { verdict, notes, remarks }: &AddressStatu
     let end = |end: &Option<String>| Some(ending(end.as_ref()?.parse().ok()?, now));
 
     let (mark, state) = match (verdict.blocked, remarks.obstacles.is_empty()) {
+        (true, _) if remarks.block_gap.is_some() => (Mark::Attention, "blocked, but not within a bridge"),
         (true, _) => (Mark::Bad, "blocked"),
         (false, true) => (Mark::Done, "not blocked"),
         (false, false) => {
@@ -79,6 +81,9 @@ fn view(screen: Screen, AddressStatus { verdict, notes, remarks }: &AddressStatu
     }
     for obstacle in &remarks.obstacles {
         page.message(INDENT, obstacle, Tone::Plain);
+    }
+    if let Some(gap) = &remarks.block_gap {
+        page.message(INDENT, format!("Warning: {gap}."), Tone::Warning);
     }
     for note in notes {
         page.message(INDENT, note, Tone::Plain);

@@ -1,4 +1,4 @@
-//! What stops one client apart from our blocks, for `status ADDRESS`.
+//! What stops one client apart from our blocks, and what it reaches in spite of them, for `status ADDRESS` and `block`.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -12,7 +12,9 @@ use appliance_resources::services::port_text;
 use serde::{Deserialize, Serialize};
 
 use super::facts::HostFacts;
+use super::needs::needs_bridge_filter;
 use super::obstacle::{Cause, Diagnosis, advice_for_ban};
+use crate::blocked_address::BlockedAddress;
 
 /// Upper limit for the obstacles of one client. CrowdSec bans a client on all hosts.
 const OBSTACLES_MAX: usize = 10;
@@ -27,6 +29,23 @@ pub struct ClientRemarks {
     /// The hosts whose other programs are not known.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unchecked_hosts: Vec<String>,
+    /// For a blocked client: the packets that its blocks miss.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub block_gap: Option<String>,
+}
+
+/// Names the hosts on which one of these blocked clients still reaches the guests at a bridge.
+pub fn block_gap<'a>(
+    clients: &[IpAddr],
+    networks: impl IntoIterator<Item = (&'a str, &'a HostNetwork)>,
+) -> Option<String> {
+    let has_gap =
+        |network: &HostNetwork| clients.iter().any(|client| network.is_at_unfiltered_bridge(*client));
+    let hosts = BTreeSet::from_iter(
+        networks.into_iter().filter(|(_, network)| has_gap(network)).map(|(host, _)| host),
+    );
+
+    (!hosts.is_empty()).then(|| needs_bridge_filter("the block", &hosts))
 }
 
 impl<'a> Diagnosis<'a> {
@@ -42,6 +61,16 @@ impl<'a> Diagnosis<'a> {
 
         remarks.obstacles.truncate(OBSTACLES_MAX);
         remarks
+    }
+
+    /// The [`block_gap`] on the hosts that block a client.
+    pub fn gap_of_blocks(&self, client: IpAddr, blocked: &BlockedAddress) -> Option<String> {
+        let has_block = |host: &&str| {
+            blocked.blocks.iter().any(|block| block.host.as_ref().is_none_or(|only| only == host))
+        };
+        let hosts = self.tracer.hosts().filter(has_block);
+
+        block_gap(&[client], hosts.filter_map(|host| Some((host, self.tracer.network(host)?))))
     }
 
     fn on_host(&self, client: IpAddr, host: &str, facts: &'a HostFacts) -> Vec<Message> {
@@ -82,17 +111,27 @@ impl<'a> Diagnosis<'a> {
     }
 
     /// A ban in the chain for the host's own ports misses the ports that it publishes for containers, and the other way round.
+    /// A ban for forwarded packets sees only the port of the container.
     fn banned_connections(&self, ban: &ForeignBan, host: &str) -> String {
         let is_in_ban = |port: u16| {
             ban.ports().is_empty() || ban.ports().iter().any(|(first, last)| (*first..=*last).contains(&port))
         };
         let published = self.tracer.network(host).into_iter().flat_map(HostNetwork::published);
-        let missed = published.filter(|one| one.target.is_some() && is_in_ban(one.port));
+        let missed = published.filter(|one| {
+            let has_banned_target = ban.hook == BanHook::Forward && is_in_ban(one.target_port);
+            one.target.is_some() && is_in_ban(one.port) && !has_banned_target
+        });
         let missed = BTreeSet::from_iter(missed.map(|one| port_text(one.protocol, one.port)));
 
         let ports = ports_text(ban);
         match ban.hook {
-            BanHook::Forward => format!("only its forwarded connections{ports}"),
+            BanHook::Forward if missed.is_empty() => format!("only its forwarded connections{ports}"),
+            BanHook::Forward => {
+                format!(
+                    "only its forwarded connections{ports}, but not those that NAT sends from {} to another port",
+                    first_names(missed, NAMED_MAX)
+                )
+            }
             BanHook::Input if !missed.is_empty() => {
                 format!(
                     "its connections{ports}, but not those that the host forwards from {}",

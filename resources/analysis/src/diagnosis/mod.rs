@@ -21,7 +21,7 @@ mod sockets;
 mod tests;
 mod trace;
 
-pub use self::client::ClientRemarks;
+pub use self::client::{ClientRemarks, block_gap};
 pub use self::facts::{Facts, HostFacts, Inquiry};
 pub use self::needs::{IdleRule, UnmetNeeds};
 pub use self::obstacle::Diagnosis;

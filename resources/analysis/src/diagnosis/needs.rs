@@ -16,6 +16,7 @@ use appliance_resources::{
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use super::trace::translates;
 use crate::exposure::PortRemark;
 use crate::tracer::{PacketAt, Peer, Question, Tracer};
 use crate::traffic::is_public;
@@ -60,6 +61,14 @@ enum Need {
     Interface(String),
     /// The target of a forward is in a private network, to which the default route does not lead.
     Route(IpAddr),
+    /// The interface that has the network of this target must be up.
+    Link(IpAddr),
+    /// No rule of another table may choose the source for these clients of a masquerading.
+    FirstSource {
+        source: IpAddr,
+        on: Vec<String>,
+        from: Vec<IpNet>,
+    },
     /// An uplink must have another address than this one, which belongs wholly to another machine.
     AddressBeside(IpAddr),
     /// The packets within a bridge must meet the rules, because a `deny` is meant for them.
@@ -149,9 +158,15 @@ impl<'a> UnmetNeeds<'a> {
             let hosts = BTreeSet::from_iter(on_the_way.clone().map(|at| at.host.as_str()));
 
             let is_relevant = match (&unmet.need, &question.to) {
+                (Need::FirstSource { source, .. }, _) => {
+                    on_the_way.clone().any(|PacketAt { packet, .. }| {
+                        packet.source.is_ipv4() == source.is_ipv4()
+                            && unmet.nat.is_some_and(|nat| translates(nat, packet))
+                    })
+                }
                 _ if unmet.is_masquerading() => on_the_way.clone().any(|at| is_forwarded(&at)),
                 (Need::Address(net), Peer::Address(server)) if net.contains(server) => true,
-                (Need::Route(target), _) => {
+                (Need::Route(target) | Need::Link(target), _) => {
                     on_the_way.clone().any(|at| at.packet.final_destination().ip() == *target)
                 }
                 (Need::AddressBeside(_), _) => !hosts.is_empty(),
@@ -226,18 +241,25 @@ impl Unmet<'_> {
                     first_names(hosts, NAMED_MAX)
                 )
             }
+            Need::Link(target) => {
+                format!(
+                    "{rule} leads to {target}, whose interface is down or has no route on {}",
+                    first_names(hosts, NAMED_MAX)
+                )
+            }
+            Need::FirstSource { source, .. } => {
+                format!(
+                    "{rule} cannot set the source {source} on {}, because a NAT rule of another program comes first",
+                    first_names(hosts, NAMED_MAX)
+                )
+            }
             Need::AddressBeside(public) => {
                 format!(
                     "{rule} takes {public}, which is now the only such address of {}, also for SSH",
                     first_names(hosts, NAMED_MAX)
                 )
             }
-            Need::BridgeFilter(_) => {
-                format!(
-                    "{rule} needs the module br_netfilter on {}, with the settings net.bridge.bridge-nf-call-iptables and -ip6tables. Without it, the packets within a bridge pass",
-                    first_names(hosts, NAMED_MAX)
-                )
-            }
+            Need::BridgeFilter(_) => needs_bridge_filter(&rule, hosts),
         }
     }
 
@@ -283,7 +305,12 @@ impl Need {
                 let mut routes =
                     network.routing.routes.iter().filter(|route| route.to.contains(target)).peekable();
 
-                routes.peek().is_some() && routes.all(Route::is_default) && !network.is_own(*target)
+                let has_only_default = routes.peek().is_some() && routes.all(Route::is_default);
+                has_only_default && !network.is_own(*target) && network.unrouted_link_of(*target).is_none()
+            }
+            Need::Link(target) => network.unrouted_link_of(*target).is_some(),
+            Need::FirstSource { source, on, from } => {
+                network.earlier_source_table(*source, on, from).is_some()
             }
             Need::AddressBeside(public) => {
                 let family = Family::of_address(*public);
@@ -302,6 +329,14 @@ impl Need {
     }
 }
 
+/// Says that a rule or a block misses the packets within the bridges of these hosts.
+pub(super) fn needs_bridge_filter(subject: &str, hosts: &BTreeSet<&str>) -> String {
+    format!(
+        "{subject} needs the module br_netfilter on {}, with the settings net.bridge.bridge-nf-call-iptables and -ip6tables. Without it, the packets within a bridge pass",
+        first_names(hosts, NAMED_MAX)
+    )
+}
+
 fn needs_of_nat(nat: &Nat) -> Vec<Need> {
     let public = nat.forward().and_then(|forward| forward.public).map(IpNet::from);
     let sources = nat.masquerading().into_iter().flat_map(|masquerading| &masquerading.sources);
@@ -313,9 +348,13 @@ fn needs_of_nat(nat: &Nat) -> Vec<Need> {
     let private_target = target.filter(|target| !is_public(*target));
 
     let mut needs = Vec::from_iter(public.map(Need::Address));
-    needs.extend(sources.map(|source| Need::Source((*source).into())));
+    for &source in sources {
+        needs.push(Need::Source(source.into()));
+        needs.push(Need::FirstSource { source, on: nat.on.clone(), from: nat.from.clone() });
+    }
     needs.extend(whole.and_then(|forward| forward.public).map(Need::AddressBeside));
     needs.extend(private_target.map(Need::Route));
+    needs.extend(nat.forward().and_then(|forward| forward.address).map(Need::Link));
     needs.extend(interfaces(nat.on.iter().chain(leaving)));
     needs
 }

@@ -204,7 +204,7 @@ impl<'a> Diagnosis<'a> {
 }
 
 /// Whether a port forward or a masquerading applies to a packet, unless a narrower one does.
-fn translates(nat: &Nat, packet: &Packet) -> bool {
+pub(super) fn translates(nat: &Nat, packet: &Packet) -> bool {
     let arriving = packet.path.interface(InterfaceSide::Arriving);
     let client = packet.source.ip();
 

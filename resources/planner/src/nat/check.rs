@@ -408,6 +408,11 @@ impl Check<'_> {
             return;
         }
 
+        if let Some(link) = self.network.unrouted_link_of(target) {
+            let message =
+                format!("{host} has no route to {target} at {link}; check whether that interface is up");
+            return self.plan.warn(WarningReason::NoMatch, message);
+        }
         let Some(leaving) = self.network.interface_to(target) else {
             return self.plan.warn(WarningReason::NoMatch, format!("{host} has no route to {target}"));
         };

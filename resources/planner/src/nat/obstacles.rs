@@ -7,8 +7,8 @@ use appliance_resources::address::Family;
 use appliance_resources::command::{CommandWarning, WarningReason};
 use appliance_resources::host::other_firewalls::{DOCKER, LIBVIRT};
 use appliance_resources::nat::{Masquerading, Nat, NatAction, PortForward};
-use appliance_resources::network::{HostNetwork, Published};
-use appliance_resources::packet::{LOOPBACK, Packet, Path, TCP};
+use appliance_resources::network::{HostNetwork, Published, anybody};
+use appliance_resources::packet::LOOPBACK;
 use appliance_resources::rule::interface;
 use appliance_resources::services::port_text;
 
@@ -142,25 +142,9 @@ impl Obstacles<'_> {
         ))
     }
 
-    /// The rules of other tables come first, such as the MASQUERADE that many hypervisors have for all guests.
     fn earlier_source(&self, masquerading: &Masquerading) -> Option<String> {
-        let network = self.network;
-
         masquerading.sources.iter().find_map(|source| {
-            let family = Family::of_address(*source);
-            let mut links = network.links().filter(|(name, net)| Family::of(net) == family && self.nat.on.iter().any(|on| on == name));
-            let named = self.nat.from.iter().find(|net| Family::of(net) == family).map(|net| net.addr());
-            let client = named.or_else(|| Some(links.next()?.1.addr()))?;
-
-            let server = anybody(family);
-            let path = Path::between(network.interface_to(client), network.interface_to(server));
-            let packet = Packet::new(path, TCP, (client, 0).into(), (server, 0).into());
-
-            // The kernel chooses among the IPv6 addresses of an interface by rules that the host does not report.
-            let (table, address) = network.foreign_source_translation(&packet).found?;
-            if address == *source && family == Family::V4 {
-                return None;
-            }
+            let table = self.network.earlier_source_table(*source, &self.nat.on, &self.nat.from)?;
 
             Some(format!(
                 "a rule in the table {table} of {} comes first, and chooses the source of these connections instead of {source}. \
@@ -190,11 +174,6 @@ impl Obstacles<'_> {
             })
         })
     }
-}
-
-/// An address for documentation, which stands for everybody in the internet.
-fn anybody(family: Family) -> IpAddr {
-    family.select(IpAddr::from([203, 0, 113, 1]), IpAddr::from([0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 1]))
 }
 
 fn has_target_port(forward: &PortForward, protocol: u8, port: u16) -> bool {
