@@ -68,7 +68,10 @@ actionunban = nft delete element inet f2b-table banned '{ <ip> }'
     fn start(&mut self) {
         let server = self.command("fail2ban-server").args(["-xf", "start"]).stdout(Stdio::null()).spawn();
         self.server = Some(server.expect("start fail2ban"));
-        eventually_true("the jails", || self.client("get forever actions").out.contains("appliance"));
+
+        // The server logs an error for a question about a jail that it has not created yet.
+        eventually_true("the jails", || self.client("status").out.contains("forever"));
+        eventually_true("the actions", || self.client("get forever actions").out.contains("appliance"));
     }
 
     fn stop(&mut self) {
