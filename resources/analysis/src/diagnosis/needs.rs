@@ -7,7 +7,8 @@ use appliance_resources::address::Family;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::nat::Nat;
 use appliance_resources::network::{ForwardedEnds, HostNetwork, NoPackets, Route};
-use appliance_resources::packet::Path;
+use appliance_resources::packet::stage::InterfaceSide;
+use appliance_resources::packet::{Packet, Path};
 use appliance_resources::rule::cidr::net_text;
 use appliance_resources::{
     Action, AnyResource, EntityRule, Kind, PolicyType, Port, ResourceKey, Rule, Selector,
@@ -16,7 +17,6 @@ use appliance_resources::{
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::trace::translates;
 use crate::exposure::PortRemark;
 use crate::tracer::{PacketAt, Peer, Question, Tracer};
 use crate::traffic::is_public;
@@ -327,6 +327,15 @@ impl Need {
             }
         }
     }
+}
+
+/// Whether a port forward or a masquerading applies to a packet, unless a narrower one does.
+pub(super) fn translates(nat: &Nat, packet: &Packet) -> bool {
+    let arriving = packet.path.interface(InterfaceSide::Arriving);
+    let client = packet.source.ip();
+
+    (packet.translated_to.is_some() && nat.forwards(arriving, client, packet.protocol, packet.destination))
+        || matches!(&packet.path, Path::Through { from, to } if nat.masquerades(from, to, client))
 }
 
 /// Says that a rule or a block misses the packets within the bridges of these hosts.

@@ -4,13 +4,12 @@ use std::collections::BTreeSet;
 
 use appliance_resources::Message;
 use appliance_resources::address::Family;
-use appliance_resources::nat::Nat;
+use appliance_resources::packet::Path;
 use appliance_resources::packet::stage::InterfaceSide;
-use appliance_resources::packet::{Packet, Path};
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::text::printable;
 
-use super::needs::UnmetNeeds;
+use super::needs::{UnmetNeeds, translates};
 use super::obstacle::{Cause, Diagnosis, Obstacle};
 use super::sockets::{has_sockets, server_of};
 use crate::evaluator::{Reason, Steps};
@@ -201,15 +200,6 @@ impl<'a> Diagnosis<'a> {
                 .clone_into(&mut scope.text);
         }
     }
-}
-
-/// Whether a port forward or a masquerading applies to a packet, unless a narrower one does.
-pub(super) fn translates(nat: &Nat, packet: &Packet) -> bool {
-    let arriving = packet.path.interface(InterfaceSide::Arriving);
-    let client = packet.source.ip();
-
-    (packet.translated_to.is_some() && nat.forwards(arriving, client, packet.protocol, packet.destination))
-        || matches!(&packet.path, Path::Through { from, to } if nat.masquerades(from, to, client))
 }
 
 /// Whether the released text in a pipe has a note for this cause.
