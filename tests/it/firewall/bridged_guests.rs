@@ -22,9 +22,13 @@ struct Hypervisor {
 }
 
 impl Hypervisor {
-    /// `settings` is a script for the host, whose bridges are not filtered before. `None` if the kernel lacks br_netfilter.
+    /// `settings` is a script for the host, whose bridges are not filtered before. `None` if the kernel lacks br_netfilter,
+    /// which is a failure in CI.
     fn new(settings: &str) -> Option<Hypervisor> {
         if !Path::new("/proc/sys/net/bridge").exists() {
+            let is_ci = std::env::var("CI").is_ok_and(|value| value == "true");
+            assert!(!is_ci, "these tests need br_netfilter: run `sudo modprobe br_netfilter`");
+
             eprintln!("skipped: the kernel has not loaded br_netfilter");
             return None;
         }
