@@ -181,7 +181,7 @@ impl<'a> Check<'a> {
                     Message::from(message).then(removal),
                 );
 
-                plan.warnings.push(warning.clone());
+                warning.clone().add_to(&mut plan.warnings);
                 plan.of_staying_rules.insert(stored.key(), warning);
             }
         }
