@@ -13,6 +13,11 @@ pub(super) fn is_forward(listed: &RuleExposure) -> bool {
     listed.forwards_to.is_some() || admission::nat_name(&listed.policy.name).is_some()
 }
 
+/// Whether the rule of a forward is that of `port-forward any`. Each other forward has a protocol.
+pub(super) fn is_whole_address(listed: &RuleExposure) -> bool {
+    listed.rule.protocol.is_none()
+}
+
 /// Whether the forward of this rule translates some connections of a row. An older node does not name the target.
 pub(super) fn translates_in(listed: &RuleExposure, row: &AccessRow) -> bool {
     let is_target = |found: Translation| {

@@ -18,7 +18,7 @@ use appliance_resources::services::protocol_text;
 use appliance_resources::{Port, Rule};
 use serde::Serialize;
 
-use super::forward_rows::{is_at_address_of, is_forward, translates_in};
+use super::forward_rows::{is_at_address_of, is_forward, is_whole_address, translates_in};
 use super::reason::{Reason, STAYS_OPEN, groups, incoming_rules, is_default};
 use super::service_lines;
 
@@ -187,8 +187,8 @@ impl<'a> Reader<'a> {
     /// Closed ports that neither a program nor a rule uses are left out, unless they would look like a part of an open row.
     fn is_listed(&self, row: &AccessRow) -> bool {
         // The row of all other ports stands for a whole address.
-        let is_whole_address = self.forwards_in(row).any(|group| group[0].rule.protocol.is_none());
-        let adds_nothing = is_whole_address && row.target.program.is_none();
+        let adds_nothing =
+            self.forwards_in(row).any(|group| is_whole_address(group[0])) && row.target.program.is_none();
 
         !(is_unused(row) || adds_nothing) || self.has_open_rest || self.has_own_rule(row)
     }
@@ -275,8 +275,7 @@ impl<'a> Reader<'a> {
 
         // For a whole address, the row of all other ports says the same.
         if self.forwards_in(row).next().is_some() {
-            let is_whole_address = self.forwards_in(row).all(|group| group[0].rule.protocol.is_none());
-            return is_whole_address
+            return self.forwards_in(row).all(|group| is_whole_address(group[0]))
                 && (is_of_cluster(self.host, row) || is_ping || (is_needed && row.target.program.is_none()));
         }
 

@@ -287,7 +287,9 @@ pub(super) fn forwarded_rules(table: &mut Table<'_>, nat: &Nat, action: &[Expr])
 
     let ports = Expr::OriginalPort(PortRange { min: *forward.ports.start(), max: *forward.ports.end() });
     let mut destination = vec![to_address(target)];
-    destination.extend((!forward.is_whole_address()).then_some(ports));
+    if !forward.is_whole_address() {
+        destination.push(ports);
+    }
     destination.extend(forward.public.map(|address| Expr::OriginalAddress(address.into())));
 
     forward_rules(table, (nat, forward), &destination, action)

@@ -42,17 +42,25 @@ impl HostNetwork {
     /// The bridges within which the connections of a rule stay, each with the IP version. The rule names the bridge at both ends, or
     /// machines that reach each other through it. At the bridge of the uplink, the guests reach everybody in that way.
     pub fn bridges_of(&self, ends: &ForwardedEnds) -> Vec<(&str, Family)> {
-        let all = self.interfaces.keys().flat_map(|name| Family::ALL.map(|family| (name.as_str(), family)));
+        self.bridges_for(ends).filter(|(name, family)| self.is_within_bridge(ends, name, *family)).collect()
+    }
 
-        all.filter(|(name, family)| self.is_within_bridge(ends, name, *family)).collect()
+    /// The bridges that a rule admits as both its arriving and its leaving interface, each once for each IP version.
+    pub fn bridges_for(&self, ends: &ForwardedEnds) -> impl Iterator<Item = (&str, Family)> {
+        let admits =
+            |name| interface::admits(&ends.on, Some(name)) && interface::admits(&ends.out_on, Some(name));
+
+        self.bridges_by_family().filter(move |(name, _)| admits(name))
+    }
+
+    /// Each bridge once for each IP version. An older node does not report its bridges in this way.
+    pub fn bridges_by_family(&self) -> impl Iterator<Item = (&str, Family)> {
+        let bridges = self.interfaces.iter().filter(|(_, interface)| interface.bridge_filter.is_some());
+
+        bridges.flat_map(|(name, _)| Family::ALL.map(|family| (name.as_str(), family)))
     }
 
     fn is_within_bridge(&self, ends: &ForwardedEnds, name: &str, family: Family) -> bool {
-        let has_interfaces = [&ends.on, &ends.out_on].iter().all(|all| interface::admits(all, Some(name)));
-        if self.filters_bridge(name, family).is_none() || !has_interfaces {
-            return false;
-        }
-
         // The guests can use an IP version in which the host has no address and no route.
         let networks = self.bridged_networks(name, family);
         let is_uplink = Family::ALL.iter().any(|family| self.routing.uplinks(*family).contains(&name));
@@ -83,6 +91,13 @@ impl HostNetwork {
         names.filter(move |name| self.filters_bridge(name, family) == Some(true))
     }
 
+    /// The bridges whose packets are known to meet no rule.
+    pub fn unfiltered_bridges(&self, family: Family) -> impl Iterator<Item = &str> {
+        let names = self.interfaces.keys().map(String::as_str);
+
+        names.filter(move |name| self.filters_bridge(name, family) == Some(false))
+    }
+
     /// Whether the packets within this bridge meet the rules, but no route tells who is behind it. Its guests can have any address.
     pub fn filters_unrouted_bridge(&self, name: &str, family: Family) -> bool {
         let is_filtered = |family| self.filters_bridge(name, family) == Some(true);
@@ -107,9 +122,7 @@ impl HostNetwork {
             has_card && self.bridged_networks(name, family).nets.is_empty()
         };
 
-        let mut unfiltered =
-            self.interfaces.keys().filter(|name| self.filters_bridge(name, family) == Some(false));
-        unfiltered.any(|name| arriving.contains(&name.as_str()) || is_open_to_all(name))
+        self.unfiltered_bridges(family).any(|name| arriving.contains(&name) || is_open_to_all(name))
     }
 
     /// The networks of the host on a bridge.

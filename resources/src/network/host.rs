@@ -148,6 +148,16 @@ impl HostNetwork {
         self.links().find(|(_, net)| net.addr() == address).map(|(name, _)| name)
     }
 
+    /// The first interface whose network includes this address.
+    pub fn link_with(&self, address: IpAddr) -> Option<&str> {
+        self.links().find(|(_, net)| net.contains(&address)).map(|(name, _)| name)
+    }
+
+    /// Whether another route than the default one leads to the address.
+    pub fn has_own_route(&self, address: IpAddr) -> bool {
+        self.routing.routes.iter().any(|route| !route.is_default() && route.to.contains(&address))
+    }
+
     /// Whether the address belongs to the host.
     pub fn is_own(&self, address: IpAddr) -> bool {
         let is_local = |route: &Route| route.kind == RouteKind::Local && route.to.contains(&address);

@@ -46,15 +46,10 @@ impl ReservedPort {
 }
 
 impl HostNetwork {
-    /// The same network with this NAT, whose rules come before those of other programs.
+    /// The same network with this NAT, whose rules come before those of other programs. The host has `advertised` these addresses to
+    /// its cluster.
     #[must_use]
-    pub fn with_own_nat(&self, all: Vec<Nat>, reserved: &[ReservedPort]) -> HostNetwork {
-        self.with_own_nat_of_member(all, reserved, &BTreeSet::new())
-    }
-
-    /// The same for a host that has advertised these addresses to its cluster.
-    #[must_use]
-    pub fn with_own_nat_of_member(
+    pub fn with_own_nat(
         &self,
         all: Vec<Nat>,
         reserved: &[ReservedPort],
@@ -62,11 +57,9 @@ impl HostNetwork {
     ) -> HostNetwork {
         let rules_of = |nat: &Nat| {
             let forward = nat.forward()?;
-            Some(self.rules_of(
-                nat,
-                forward,
-                if forward.takes_reserved_ports(advertised) { &[] } else { reserved },
-            ))
+            let reserved = if forward.takes_reserved_ports(advertised) { &[] } else { reserved };
+
+            Some(self.rules_of(nat, forward, reserved))
         };
 
         let own = all.iter().filter_map(rules_of);
@@ -76,6 +69,12 @@ impl HostNetwork {
         HostNetwork { nat, own_nat: all, ..self.clone() }
     }
 
+    /// The same network with only the NAT of other programs.
+    #[must_use]
+    pub fn without_own_nat(&self) -> HostNetwork {
+        self.with_own_nat(Vec::new(), &[], &BTreeSet::new())
+    }
+
     /// The interface at which the packets for the target of a forward leave. `None` without a route.
     pub fn interface_to(&self, target: IpAddr) -> Option<&str> {
         self.leaving(None, target, target).first().copied()
@@ -83,13 +82,11 @@ impl HostNetwork {
 
     /// The interface that has the network of a target, if no route leads there. That is the case while the interface is down.
     pub fn unrouted_link_of(&self, target: IpAddr) -> Option<&str> {
-        let has_route =
-            self.routing.routes.iter().any(|route| !route.is_default() && route.to.contains(&target));
-        if has_route || self.is_own(target) || !is_visible_to_others(&target) {
+        if self.has_own_route(target) || self.is_own(target) || !is_visible_to_others(&target) {
             return None;
         }
 
-        let (link, _) = self.links().find(|(_, net)| net.contains(&target))?;
+        let link = self.link_with(target)?;
         (self.interface_to(target) != Some(link)).then_some(link)
     }
 

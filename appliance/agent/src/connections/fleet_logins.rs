@@ -15,7 +15,7 @@ use appliance_resources::rule::verdict::Verdict;
 
 use super::login_cause;
 use super::tunnel::{Opening, any_client};
-use super::ways_in::{Client, Rank, Server, Way, Ways, has_own_route, link_with};
+use super::ways_in::{Client, Rank, Server, Way, Ways};
 
 /// The description of a host has the kind of a VPN interface, but not its port. These are the usual UDP ports of WireGuard, OpenVPN and
 /// Tailscale.
@@ -156,7 +156,7 @@ impl<'a> Fleet<'a> {
     /// Whether a host with a VPN is on the link of a session whose own host has none.
     fn is_vpn_gateway(&self, host: &str, client: &Client, session_address: IpAddr) -> bool {
         let own_vpn = self.owner(session_address).and_then(|own| self.vpn_to(client.address, own));
-        let link = self.before.network(host).and_then(|network| link_with(network, session_address));
+        let link = self.before.network(host).and_then(|network| network.link_with(session_address));
 
         client.outer.is_none() && own_vpn.is_none() && link.is_some()
     }
@@ -173,7 +173,7 @@ impl<'a> Fleet<'a> {
 
     /// The VPN interface that leads to the client, with its usual ports.
     fn vpn_to(&self, client: IpAddr, host: &str) -> Option<(&'a str, &'static [u16])> {
-        let network = self.before.network(host).filter(|network| has_own_route(network, client))?;
+        let network = self.before.network(host).filter(|network| network.has_own_route(client))?;
         let name = network.interface_to(client)?;
         let interface = network.interfaces.get(name)?;
 

@@ -90,7 +90,7 @@ impl<'a> Ways<'a> {
         let gateways = cluster.gateways().map(|(host, network)| Gateway {
             host,
             network,
-            published: network.with_own_nat(Vec::new(), &[]).published().collect(),
+            published: network.without_own_nat().published().collect(),
         });
         Ways { cluster, gateways: gateways.collect() }
     }
@@ -107,8 +107,7 @@ impl<'a> Ways<'a> {
         let mut ways = vec![direct(direct_rank(network, client, server), client.address)];
 
         let mut outside = Vec::new();
-        if !is_public(client.address)
-            && !network.is_some_and(|network| has_own_route(network, client.address))
+        if !is_public(client.address) && !network.is_some_and(|network| network.has_own_route(client.address))
         {
             outside = self.outside_addresses(client, server);
         }
@@ -147,14 +146,14 @@ impl<'a> Ways<'a> {
 impl<'a> Gateway<'a> {
     /// The way through this gateway, if the client and the server are on its links, or if it masquerades the client.
     fn route(&self, client: IpAddr, server: &Server<'_>) -> Option<Way<'a>> {
-        let arriving = link_with(self.network, client)?;
+        let arriving = self.network.link_with(client)?;
         if server.host == Some(self.host) || self.network.is_own(client) {
             return None;
         }
 
         let mut addresses = facing(None, &server.addresses, client);
         addresses.retain(|address| {
-            let is_attached = link_with(self.network, *address).is_some_and(|leaving| leaving != arriving);
+            let is_attached = self.network.link_with(*address).is_some_and(|leaving| leaving != arriving);
             let is_masqueraded = self.network.interface_to(*address).is_some_and(|leaving| {
                 leaving != arriving
                     && self.network.own_nat.iter().any(|nat| nat.masquerades(arriving, leaving, client))
@@ -273,7 +272,7 @@ fn direct_rank(network: Option<&HostNetwork>, client: &Client, server: &Server<'
     let is_private = client.uses_internet && !addresses.into_iter().any(is_public);
 
     match network {
-        Some(network) if link_with(network, client.address).is_some() => Rank::SameLink,
+        Some(network) if network.link_with(client.address).is_some() => Rank::SameLink,
         Some(network) if network.interface_to(client.address).is_none() => Rank::Unrouted,
         _ if is_private => Rank::Unrouted,
         _ => Rank::Routed,
@@ -292,13 +291,4 @@ fn facing(network: Option<&HostNetwork>, addresses: &[IpAddr], client: IpAddr) -
         addresses.retain(is_at_arrival);
     }
     addresses
-}
-
-pub(super) fn link_with(network: &HostNetwork, address: IpAddr) -> Option<&str> {
-    network.links().find(|(_, net)| net.contains(&address)).map(|(name, _)| name)
-}
-
-/// Whether another route than the default one leads to the address.
-pub(super) fn has_own_route(network: &HostNetwork, address: IpAddr) -> bool {
-    network.routing.routes.iter().any(|route| !route.is_default() && route.to.contains(&address))
 }

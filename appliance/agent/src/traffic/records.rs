@@ -114,12 +114,15 @@ impl Records {
 
     /// How many seconds ago a denied flow has last worked.
     pub(super) fn last_worked(&self, now: u32, row: &Row) -> Option<u32> {
-        let in_last_hour = self.worked.get(&row.key).map(|success| now.saturating_sub(success.last));
+        if let Some(success) = self.worked.get(&row.key) {
+            return Some(now.saturating_sub(success.last));
+        }
 
         // The archive does not tell the addresses of this host apart.
+        let seconds_ago = self.archive.answered(now, row)?;
         let is_of_other_address =
-            || row.direction == Direction::Incoming && self.worked.at_any_address(&row.key);
-        in_last_hour.or_else(|| self.archive.answered(now, row).filter(|_| !is_of_other_address()))
+            row.direction == Direction::Incoming && self.worked.at_any_address(&row.key);
+        (!is_of_other_address).then_some(seconds_ago)
     }
 
     /// The recent flows. A denied one also says when it has last worked.

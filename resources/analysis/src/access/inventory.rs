@@ -129,7 +129,7 @@ impl Inventory {
         };
 
         if let Some(stored) = Inventory::known_network(states, host, None) {
-            inventory.network = stored.with_own_nat(Vec::new(), &[]);
+            inventory.network = stored.without_own_nat();
         } else {
             let interfaces = states.iter().flat_map(|state| state.evaluator_of(host).policed_interfaces());
             inventory.network = assumed_network(interfaces.collect());

@@ -26,10 +26,8 @@ impl Collector<'_> {
             }
         }
 
-        for (name, family) in
-            state.network.interfaces.keys().flat_map(|name| Family::ALL.map(|family| (name, family)))
-        {
-            if state.network.filters_bridge(name, family) == Some(false) {
+        for family in Family::ALL {
+            for name in state.network.unfiltered_bridges(family) {
                 let nets = state.network.bridged_networks(name, family).nets;
                 sets.extend(nets.into_iter().flat_map(|net| [(SOURCE, vec![net]), (DESTINATION, vec![net])]));
             }

@@ -146,7 +146,7 @@ impl<'a> HostSearch<'a> {
         let routes = ByFamily::from_fn(|family| self.routes(family));
         let mut families = Family::ALL.to_vec();
         families
-            .retain(|family| way != Way::Forwarded || self.routes(*family) || self.filters_bridges(*family));
+            .retain(|family| way != Way::Forwarded || *routes.get(*family) || self.filters_bridges(*family));
 
         let mut parts = self.space.by_port(way, &all_port_numbers());
         if !self.links.follows_routes {

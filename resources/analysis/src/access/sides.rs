@@ -77,9 +77,7 @@ impl<'a> Side<'a> {
     /// The filtered bridges to which no route leads. Their guests only reach each other. Those of a protected host may always do that.
     pub(crate) fn of_unrouted_bridges(network: &'a HostNetwork, evaluator: &Evaluator) -> Vec<Side<'a>> {
         let mut sides = Vec::new();
-        for (name, family) in
-            network.interfaces.keys().flat_map(|name| Family::ALL.map(|family| (name, family)))
-        {
+        for (name, family) in network.bridges_by_family() {
             if network.filters_unrouted_bridge(name, family) && !evaluator.leads_to_guests(name) {
                 sides.push(Side {
                     interface: name,

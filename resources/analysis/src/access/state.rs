@@ -55,7 +55,7 @@ impl<'a> State<'a> {
 
     /// The same while the kernel does not have our NAT.
     pub(crate) fn without_own_nat(self) -> State<'a> {
-        let network = self.network.with_own_nat(Vec::new(), &[]);
+        let network = self.network.without_own_nat();
         let nat = NatIndex::new(&network.nat);
 
         State { evaluator: self.evaluator.without_nat(), network: Cow::Owned(network), nat, ..self }

@@ -225,39 +225,26 @@ impl Unmet<'_> {
             None => self.object.key().to_string(),
         };
 
+        let names = first_names(hosts, NAMED_MAX);
+
         match &self.need {
             Need::Address(net) | Need::Source(net) => {
                 format!("{rule} needs the address {}, which no host has now", net_text(net))
             }
-            Need::Interface(name) => {
-                format!(
-                    "{rule} needs the interface {name}, which is absent on {}",
-                    first_names(hosts, NAMED_MAX)
-                )
-            }
+            Need::Interface(name) => format!("{rule} needs the interface {name}, which is absent on {names}"),
             Need::Route(target) => {
-                format!(
-                    "{rule} leads to {target}, for which {} has only its default route",
-                    first_names(hosts, NAMED_MAX)
-                )
+                format!("{rule} leads to {target}, for which {names} has only its default route")
             }
             Need::Link(target) => {
-                format!(
-                    "{rule} leads to {target}, whose interface is down or has no route on {}",
-                    first_names(hosts, NAMED_MAX)
-                )
+                format!("{rule} leads to {target}, whose interface is down or has no route on {names}")
             }
             Need::FirstSource { source, .. } => {
                 format!(
-                    "{rule} cannot set the source {source} on {}, because a NAT rule of another program comes first",
-                    first_names(hosts, NAMED_MAX)
+                    "{rule} cannot set the source {source} on {names}, because a NAT rule of another program comes first"
                 )
             }
             Need::AddressBeside(public) => {
-                format!(
-                    "{rule} takes {public}, which is now the only such address of {}, also for SSH",
-                    first_names(hosts, NAMED_MAX)
-                )
+                format!("{rule} takes {public}, which is now the only such address of {names}, also for SSH")
             }
             Need::BridgeFilter(_) => needs_bridge_filter(&rule, hosts),
         }

@@ -136,7 +136,10 @@ pub fn host_remarks(
     asked: Option<u16>,
 ) -> Vec<PortRemark> {
     let mut remarks = needs.of_host(host, &inventory.network, asked);
-    let Some(table) = table.filter(|_| !inventory.omits_ports) else { return remarks };
+    let Some(table) = table else { return remarks };
+    if inventory.omits_ports {
+        return remarks;
+    }
 
     let listeners = || inventory.listeners.iter().chain(&inventory.at_loopback);
     let at_loopback = inventory.at_loopback.iter().map(|listener| (listener.protocol, listener.port));

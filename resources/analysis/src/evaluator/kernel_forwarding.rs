@@ -30,9 +30,8 @@ impl KernelForwarding {
 
         let bridges = network.interfaces.iter().filter(|(_, interface)| interface.kind == "bridge");
         let unfiltered = |family| {
-            let names =
-                network.interfaces.keys().filter(|name| network.filters_bridge(name, family) == Some(false));
-            (family, names.map(|name| (name.clone(), network.bridged_networks(name, family))).collect())
+            let names = network.unfiltered_bridges(family);
+            (family, names.map(|name| (name.to_owned(), network.bridged_networks(name, family))).collect())
         };
 
         Some(KernelForwarding {
@@ -69,7 +68,8 @@ impl KernelForwarding {
             return false;
         }
 
-        let (client, server) = (packet.source.ip(), packet.destination.ip());
+        let client = packet.source.ip();
+        let server = packet.destination.ip();
         let family = Family::of_address(client);
         let networks = self.unfiltered.get(&family).and_then(|bridges| bridges.get(from));
 

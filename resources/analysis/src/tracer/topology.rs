@@ -132,7 +132,7 @@ impl Topology {
 
         let advertised = self.members.get(node).map(|member| member.always_open.advertised.clone());
 
-        Some(network.with_own_nat_of_member(nat, &reserved, &advertised.unwrap_or_default()))
+        Some(network.with_own_nat(nat, &reserved, &advertised.unwrap_or_default()))
     }
 
     fn network_of<'a>(&'a self, member: &'a Member) -> &'a HostNetwork {

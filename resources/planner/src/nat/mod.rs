@@ -51,12 +51,13 @@ impl NatRules {
 
     pub(crate) fn plan(&self, source: &dyn Source, facts: &Facts) -> Result<Plan, PlanError> {
         let mut plan = Plan::default();
-        self.with_exits(source, &plan, facts)?.write(source, &mut plan)?;
+        let rules = self.with_exits(source, &plan, facts)?;
+        rules.write(source, &mut plan)?;
 
         if !self.removes {
             let fleet = Fleet::read(source, &plan, facts.now)?;
             self.refuse_lock_out(&fleet, facts)?;
-            self.compare(&fleet, facts, &mut plan)?;
+            rules.compare(&fleet, facts, &mut plan)?;
         }
         Ok(plan)
     }

@@ -124,13 +124,10 @@ impl Obstacles<'_> {
     /// A client of the rule to which only a default route leads.
     fn client_in_internet(&self, family: Family) -> Option<IpAddr> {
         let clients = self.nat.clients(family).into_iter();
-        let has_route = |client: &IpAddr| {
-            self.network.routing.routes.iter().any(|route| !route.is_default() && route.to.contains(client))
-        };
 
         clients
             .map(|net| if net.prefix_len() == 0 { anybody(family) } else { net.addr() })
-            .find(|client| !has_route(client))
+            .find(|client| !self.network.has_own_route(*client))
     }
 
     fn foreign_source(&self, masquerading: &Masquerading) -> Option<String> {

@@ -171,9 +171,8 @@ pub(super) fn exits(
 
 fn exits_of_host(network: &HostNetwork, public: IpAddr, target: IpAddr) -> Vec<&str> {
     // An address that the host does not have now belongs to the link whose network includes it.
-    let with_network = || network.links().find(|(_, net)| net.contains(&public)).map(|(name, _)| name);
-    let home = network.interface_with(public).or_else(with_network).filter(|name| !is_virtual(network, name));
-    let Some(home) = home else { return uplinks(network, target) };
+    let home = network.interface_with(public).or_else(|| network.link_with(public));
+    let Some(home) = home.filter(|name| !is_virtual(network, name)) else { return uplinks(network, target) };
 
     // A floating address is often on a macvlan, while the routes use the card below it.
     let macvlan = network.interfaces.get(home).filter(|interface| interface.kind == "macvlan");

@@ -19,11 +19,7 @@ fn check(before: &Tracer, after: &Tracer, expected: &str) {
 fn lines(before: &Tracer, after: &Tracer) -> impl Iterator<Item = String> {
     let scope = ChangeScope {
         hosts: Some(["h1".to_owned()].into()),
-        inventories: [(
-            "h1".to_owned(),
-            inventory(before.network("h1").unwrap().with_own_nat(Vec::new(), &[])),
-        )]
-        .into(),
+        inventories: [("h1".to_owned(), inventory(before.network("h1").unwrap().without_own_nat()))].into(),
         ..ChangeScope::default()
     };
     let line = |row: ChangedRow| {

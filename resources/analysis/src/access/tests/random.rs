@@ -118,7 +118,7 @@ fn released_fields_say_what_the_rows_say() {
 
     for seed in 0..4 * SEEDS {
         let [before, after] = states(seed);
-        let network = before.network("h1").unwrap().with_own_nat(Vec::new(), &[]);
+        let network = before.network("h1").unwrap().without_own_nat();
         let inventory =
             Inventory::new(network, (80..=84).flat_map(on_all_addresses).collect(), Default::default());
 
@@ -158,7 +158,7 @@ fn released_fields_say_what_the_rows_say() {
 #[test]
 fn search_for_hidden_rules_ends_within_its_limit_with_untracked_policy() {
     let [policy, _] = states(27);
-    let network = policy.network("h1").unwrap().with_own_nat(Vec::new(), &[]);
+    let network = policy.network("h1").unwrap().without_own_nat();
 
     let exposure = Exposure::of_change(None, &policy, "h1", &inventory(network), Detail::WithRules);
     let rules =

@@ -69,13 +69,11 @@ impl Piece {
 /// machines. Therefore the networks of the interfaces count too, and a default route counts only for a public target.
 fn interface_to(target: IpAddr, host: &Host) -> Option<&str> {
     let network = &host.network;
-    let has_own_route =
-        network.routing.routes.iter().any(|route| !route.is_default() && route.to.contains(&target));
     let links = network.links().filter(|(_, net)| net.contains(&target));
 
     match links.max_by_key(|(_, net)| net.prefix_len()) {
         Some((name, _)) => Some(name),
-        None => network.interface_to(target).filter(|_| has_own_route || is_public(target)),
+        None => network.interface_to(target).filter(|_| network.has_own_route(target) || is_public(target)),
     }
 }
 

@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::address::Family;
 use appliance_resources::command::WarningReason;
-use appliance_resources::network::ForwardedEnds;
-use appliance_resources::rule::interface;
+use appliance_resources::network::{ForwardedEnds, HostNetwork};
 use appliance_resources::{Action, Message};
 use ipnet::IpNet;
 
@@ -28,7 +27,7 @@ impl NetworkCheck<'_> {
         let is_meant = id.action == Action::Deny || ends.names_both_ends();
 
         (is_meant && !host.network.bridges_of(&ends).is_empty())
-            || self.bridges(id, host).any(is_filtered_without_guests)
+            || possible_bridges(&ends, &host.network).any(is_filtered_without_guests)
     }
 
     /// Warns if the rule is meant for a bridge whose packets do not meet it.
@@ -50,7 +49,7 @@ impl NetworkCheck<'_> {
 
         // An `allow` for a bridge that is filtered in the other IP version does what its author wants.
         let is_filtered = |host: &Host<'_>| {
-            self.bridges(id, host)
+            possible_bridges(&ends, &host.network)
                 .any(|(name, family)| host.network.filters_bridge(name, family) == Some(true))
         };
         if places.is_empty() || (id.action == Action::Allow && self.hosts.iter().all(is_filtered)) {
@@ -79,32 +78,25 @@ impl NetworkCheck<'_> {
             servers: self.ends.forwarded_to.nets.clone(),
         }
     }
+}
 
-    /// The bridges within which the connections of the rule can stay, each with the IP version.
-    fn bridges<'h>(&self, id: &RuleId, host: &'h Host<'_>) -> impl Iterator<Item = (&'h str, Family)> {
-        let network = &host.network;
-        let out_on = id.forward.as_ref().map_or(&[][..], |forward| &forward.out_on);
-        let all =
-            network.interfaces.keys().flat_map(|name| Family::ALL.map(|family| (name.as_str(), family)));
+/// The bridges within which the connections of a rule can stay, each with the IP version.
+fn possible_bridges<'a>(
+    ends: &'a ForwardedEnds,
+    network: &'a HostNetwork,
+) -> impl Iterator<Item = (&'a str, Family)> {
+    let named = [&ends.clients, &ends.servers];
 
-        all.filter(move |&(name, family)| {
-            let has_interfaces =
-                [&id.on[..], out_on].iter().all(|patterns| interface::admits(patterns, Some(name)));
-            if network.filters_bridge(name, family).is_none() || !has_interfaces {
-                return false;
-            }
+    // A rule with interfaces says where its addresses are.
+    let is_anywhere = ends.names_both_ends() || named.iter().all(|nets| nets.is_empty());
 
-            // A rule with interfaces says where its addresses are.
-            let links = network.bridged_networks(name, family).nets;
-            let ends = [&self.ends.other.nets, &self.ends.forwarded_to.nets];
-            let has_version =
-                |nets: &[IpNet]| nets.is_empty() || nets.iter().any(|net| Family::of(net) == family);
-            let is_on_link = |nets: &[IpNet]| links.iter().any(|link| overlaps(nets, *link));
+    network.bridges_for(ends).filter(move |&(name, family)| {
+        let links = network.bridged_networks(name, family).nets;
+        let has_version =
+            |nets: &[IpNet]| nets.is_empty() || nets.iter().any(|net| Family::of(net) == family);
+        let is_on_link = |nets: &[IpNet]| links.iter().any(|link| overlaps(nets, *link));
 
-            ends.iter().all(|nets| has_version(nets))
-                && (self.ends_of(id).names_both_ends()
-                    || ends.iter().all(|nets| nets.is_empty())
-                    || ends.iter().any(|nets| is_on_link(nets)))
-        })
-    }
+        named.iter().all(|nets| has_version(nets))
+            && (is_anywhere || named.iter().any(|nets| is_on_link(nets)))
+    })
 }
