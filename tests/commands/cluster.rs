@@ -204,7 +204,7 @@ impl Cluster {
             changes.extend(registry.local_rules().changes());
         }
 
-        let policy = registry.policy().await.expect("the policy").tracer.with_changes(changes);
+        let policy = registry.policy().await.expect("the policy").policy.with_changes(changes);
         let text = serde_json::to_string(&AccessTable::new(&policy, host, None, &|| true)).expect("JSON");
         serde_json::from_str(&text).expect("a table")
     }

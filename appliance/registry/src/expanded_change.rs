@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use appliance_analysis::evaluator::Changes;
-use appliance_analysis::tracer::Tracer;
+use appliance_analysis::tracer::PreparedPolicy;
 use appliance_cluster::records;
 use appliance_resources::protection::endpoint_key;
 use appliance_resources::{AnyResource, Kind, TrialDeletion};
@@ -38,8 +38,8 @@ pub struct ExpandedChange {
 /// The policy that is in force before a change, and after it.
 #[derive(Clone)]
 pub struct States {
-    pub before: Arc<Tracer>,
-    pub after: Arc<Tracer>,
+    pub before: Arc<PreparedPolicy>,
+    pub after: Arc<PreparedPolicy>,
 }
 
 impl Registry {
@@ -101,12 +101,12 @@ impl ExpandedChange {
     }
 
     /// The states of this host. The call blocks.
-    pub fn states(&self, stored: &Arc<Tracer>) -> States {
+    pub fn states(&self, stored: &Arc<PreparedPolicy>) -> States {
         self.states_with(stored, self.local.clone())
     }
 
     /// The states of a host with these local rules. The call blocks.
-    pub fn states_with(&self, stored: &Arc<Tracer>, local: Changes) -> States {
+    pub fn states_with(&self, stored: &Arc<PreparedPolicy>, local: Changes) -> States {
         let mut unstored = self.on_trial.clone();
         unstored.extend(self.undone.clone());
         unstored.extend(self.ended_bans.clone());

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use appliance_analysis::policy_tests::{self, CaseReport};
-use appliance_analysis::tracer::Tracer;
+use appliance_analysis::tracer::PreparedPolicy;
 use appliance_cluster::status::alarms::Alarms;
 use appliance_consensus::{LeaderTask, Pace};
 use appliance_resources::{Kind, Message, ResourceKey};
@@ -39,11 +39,11 @@ struct RunTests<'a> {
 
 impl LeaderTask for RunTests<'_> {
     /// The input of the last run.
-    type State = Weak<Tracer>;
+    type State = Weak<PreparedPolicy>;
 
     const PACE: Pace = Pace::Pause(INTERVAL);
 
-    async fn step(&mut self, checked: &mut Weak<Tracer>) {
+    async fn step(&mut self, checked: &mut Weak<PreparedPolicy>) {
         let tests = Key::from(ResourceKey::prefix(Kind::PolicyTest, None));
         if !self.registry.reader().has_any(&tests) {
             *checked = Weak::new();
@@ -51,15 +51,15 @@ impl LeaderTask for RunTests<'_> {
             return;
         }
 
-        let Ok(policy) = self.registry.policy().await else { return };
-        let input = Arc::downgrade(&policy.tracer);
+        let Ok(cached) = self.registry.policy().await else { return };
+        let input = Arc::downgrade(&cached.policy);
         if checked.ptr_eq(&input) {
             return;
         }
         *checked = input;
 
         let start = Instant::now();
-        match parallel::while_wanted(move |may_continue| failures(&policy.tracer, may_continue)).await {
+        match parallel::while_wanted(move |may_continue| failures(&cached.policy, may_continue)).await {
             Ok(texts) => self.alarms.set(ALARM, texts),
             Err(error) => self.alarms.raise(ALARM, format!("cannot run the PolicyTests: {error}")),
         }
@@ -71,15 +71,15 @@ impl LeaderTask for RunTests<'_> {
     }
 }
 
-fn failures(tracer: &Tracer, may_continue: MayContinue<'_>) -> Vec<Message> {
-    if let Err(error) = policy_tests::check_size(tracer, may_continue) {
+fn failures(policy: &PreparedPolicy, may_continue: MayContinue<'_>) -> Vec<Message> {
+    if let Err(error) = policy_tests::check_size(policy, may_continue) {
         return vec![Message::from("cannot run the PolicyTests: ").then(error)];
     }
-    let failing = failing_cases(tracer, may_continue);
+    let failing = failing_cases(policy, may_continue);
     if failing.is_empty() {
         return Vec::new();
     }
-    let without_nat = tracer.without_nat().map(|tracer| failing_cases(&tracer, may_continue));
+    let without_nat = policy.without_nat().map(|policy| failing_cases(&policy, may_continue));
     let mut texts = Vec::new();
     for CaseReport { test, case, message, .. } in failing.iter().take(ALARMS_MAX) {
         let is_same = |other: &CaseReport| other.test == *test && other.case == *case;
@@ -97,8 +97,8 @@ fn failures(tracer: &Tracer, may_continue: MayContinue<'_>) -> Vec<Message> {
     texts
 }
 
-fn failing_cases(tracer: &Tracer, may_continue: MayContinue<'_>) -> Vec<CaseReport> {
-    let mut cases = policy_tests::run(tracer, may_continue).unwrap_or_default();
+fn failing_cases(policy: &PreparedPolicy, may_continue: MayContinue<'_>) -> Vec<CaseReport> {
+    let mut cases = policy_tests::run(policy, may_continue).unwrap_or_default();
     cases.retain(|case| !case.passed);
     cases
 }

@@ -18,7 +18,7 @@ use crate::options::Freshness;
 use crate::policy_cache::cache::PolicyCache;
 use crate::policy_cache::changes;
 use crate::policy_cache::host_policy::{HostPolicy, HostScope};
-use crate::policy_cache::prepared::Prepared;
+use crate::policy_cache::prepared::CachedPolicy;
 use crate::policy_cache::set_budget::SetBudget;
 use crate::policy_cache::test_runs::TestRuns;
 
@@ -88,12 +88,12 @@ impl Registry {
     }
 
     /// The policy in the state of this node without bans, prepared for the evaluator.
-    pub async fn policy(&self) -> Result<Arc<Prepared>, ApiError> {
+    pub async fn policy(&self) -> Result<Arc<CachedPolicy>, ApiError> {
         self.policy.current(&self.reader).await
     }
 
     /// The policy for one calculation, after which its memory is released. The call blocks.
-    pub fn temporary_policy(&self) -> Result<Prepared, Fatal> {
+    pub fn temporary_policy(&self) -> Result<CachedPolicy, Fatal> {
         self.policy.temporary(&self.reader)
     }
 

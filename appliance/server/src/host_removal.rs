@@ -10,7 +10,7 @@ use appliance_cluster::join::replacement;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::members::membership::{self, MemberRef, MembershipError};
 use appliance_cluster::records::{self, MemberRecord, RemovedRecord, audit, record_store, silent_hosts};
-use appliance_protocol::queries::plan::AccessPlan;
+use appliance_protocol::queries::plan::Plan;
 use appliance_registry::error::ApiError;
 use appliance_registry::expanded_change::States;
 use appliance_registry::parallel;
@@ -54,11 +54,9 @@ impl HostRemoval<'_> {
         let scope = ChangeScope { hosts: Some(others), ..ChangeScope::default() };
 
         let calculation = parallel::calculate(move |may_continue| {
-            let States { before, after } = change.states_with(&stored.tracer, Changes::new());
-            let plan = AccessPlan {
-                change: AccessChange::new(&before, &after, &scope, may_continue),
-                ..AccessPlan::default()
-            };
+            let States { before, after } = change.states_with(&stored.policy, Changes::new());
+            let plan =
+                Plan { change: AccessChange::new(&before, &after, &scope, may_continue), ..Plan::default() };
 
             let mut rows = plan.change.groups.iter().flat_map(|group| &group.rows);
             rows.any(|row| !row.gained.is_nobody()) || !plan.has_all_rows()

@@ -19,7 +19,7 @@ use appliance_analysis::access::Unknown;
 use appliance_analysis::evaluator::{Changes, Host};
 use appliance_analysis::prepared_source::PreparedSource;
 use appliance_analysis::replacement::Replacement;
-use appliance_analysis::tracer::Tracer;
+use appliance_analysis::tracer::PreparedPolicy;
 use appliance_cluster::host;
 use appliance_cluster::join::protocol::PlannedJoin;
 use appliance_cluster::records::host_network::NetworkRecord;
@@ -31,7 +31,7 @@ use appliance_planner::protect;
 use appliance_planner::source::PlanError;
 use appliance_protocol::admin_plan::AdminPlan;
 use appliance_protocol::queries::login_check::LoginCheck;
-use appliance_protocol::queries::plan::AccessPlan;
+use appliance_protocol::queries::plan::Plan;
 use appliance_registry::expanded_change::{ExpandedChange, States};
 use appliance_registry::parallel::MayContinue;
 use appliance_registry::policy_cache::changes;
@@ -82,7 +82,7 @@ pub struct OwnHost {
 }
 
 /// A change, and the policy to which it applies.
-type Based = (Arc<Tracer>, ExpandedChange);
+type Based = (Arc<PreparedPolicy>, ExpandedChange);
 
 impl NewStore {
     pub fn of(policy: PolicyCopy) -> NewStore {
@@ -179,7 +179,11 @@ impl NewStore {
     }
 
     /// The objects that the cluster gets with this host. A warning names each part of the token that the host's own rules replace.
-    fn written(&self, cluster: &Tracer, warnings: &mut Vec<CommandWarning>) -> Result<Changes, PlanError> {
+    fn written(
+        &self,
+        cluster: &PreparedPolicy,
+        warnings: &mut Vec<CommandWarning>,
+    ) -> Result<Changes, PlanError> {
         let mut written = self.of_token.clone();
         if self.brought_along.is_empty() {
             return Ok(written);
@@ -203,7 +207,7 @@ impl NewStore {
     fn own_step(
         &self,
         own: &OwnHost,
-        mut next: Arc<Tracer>,
+        mut next: Arc<PreparedPolicy>,
         network: &HostNetwork,
         warnings: &mut Vec<CommandWarning>,
     ) -> Based {
@@ -274,7 +278,7 @@ impl OwnHost {
         network: HostNetwork,
         steps: &[Based],
         may_continue: MayContinue<'_>,
-    ) -> io::Result<AccessPlan> {
+    ) -> io::Result<Plan> {
         let pair =
             |(policy, change): &Based| (change.states(policy), change.hosts.clone().unwrap_or_default());
         let pairs = Vec::from_iter(steps.iter().map(pair));

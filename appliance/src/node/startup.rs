@@ -150,7 +150,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
     tasks.spawn_with("shared ports", Lifetime::Finite, shared_ports);
     let registry = Registry::new(member.raft.clone(), member.reader.clone());
     registry.local_rules().open(&config.run_dir);
-    let tracer = LocalTracer::new(&identity.node_name);
+    let policy = LocalTracer::new(&identity.node_name);
     let boot_folders = BootFolders::default();
     let context = EnforcerContext {
         settings: config.enforcer(),
@@ -164,7 +164,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         removed: identity.removed,
         reports: &cluster.reports,
         alarms: &cluster.alarms,
-        tracer: &tracer,
+        policy: &policy,
         dns: Default::default(),
         boot_folders: boot_folders.clone(),
         kernel,
@@ -187,7 +187,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
             questions::run(
                 asked,
                 connections.clone(),
-                tracer,
+                policy,
                 enforcer.traffic.clone(),
                 enforcer.files.clone(),
             ),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use appliance_analysis::policy_tests::{self, CaseReport};
-use appliance_analysis::tracer::Tracer;
+use appliance_analysis::tracer::PreparedPolicy;
 use appliance_protocol::queries::test_run::TestRunStatus;
 use appliance_resources::ReportedAddresses;
 use appliance_resources::expiry::Time;
@@ -55,6 +55,6 @@ fn in_files(manifests: &[Manifest], now: Time) -> Result<Vec<CaseReport>, Comman
         object.set_defaults();
         objects.push(object);
     }
-    let cluster = Tracer::new(objects, &ReportedAddresses::default(), Vec::new());
+    let cluster = PreparedPolicy::new(objects, &ReportedAddresses::default(), Vec::new());
     Ok(policy_tests::run(&cluster.at(now).unwrap_or(cluster), &|| true).unwrap_or_default())
 }

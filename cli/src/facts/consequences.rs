@@ -1,7 +1,7 @@
 //! The rows of a plan as sentences, for the places that have no room for its tables: standard error, and the end of a trial.
 
 use appliance_analysis::access::{ChangedRow, Way};
-use appliance_protocol::queries::plan::AccessPlan;
+use appliance_protocol::queries::plan::Plan;
 use appliance_resources::command::{CommandWarning, WarningReason};
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 
@@ -11,7 +11,7 @@ use super::plan::{client, is_implied, is_rest};
 const SENTENCES_MAX: usize = 8;
 
 /// What a change closes, and then what it opens.
-pub(crate) fn warnings(plan: &AccessPlan) -> Vec<CommandWarning> {
+pub(crate) fn warnings(plan: &Plan) -> Vec<CommandWarning> {
     let mut closed = Vec::new();
     let mut opened = Vec::new();
     for (hosts, row) in rows(plan) {
@@ -43,7 +43,7 @@ pub(crate) fn warnings(plan: &AccessPlan) -> Vec<CommandWarning> {
 }
 
 /// What is in force after a trial with this plan has reverted. What is open again comes last, where a reader looks.
-pub(crate) fn in_force_again(plan: &AccessPlan) -> Vec<String> {
+pub(crate) fn in_force_again(plan: &Plan) -> Vec<String> {
     let mut closed = Vec::new();
     let mut open = Vec::new();
     for (hosts, row) in rows(plan) {
@@ -65,7 +65,7 @@ pub(crate) fn in_force_again(plan: &AccessPlan) -> Vec<String> {
 }
 
 /// Each row with the names of its hosts. Those with real clients or a program come first, so that no limit hides them.
-fn rows(plan: &AccessPlan) -> Vec<(String, &ChangedRow)> {
+fn rows(plan: &Plan) -> Vec<(String, &ChangedRow)> {
     let mut rows = Vec::new();
     for group in &plan.change.groups {
         let hosts = first_names(&group.hosts, NAMED_MAX);

@@ -6,7 +6,7 @@ use std::fmt::Display;
 use appliance_analysis::access::{
     AccessRow, Cause, ChangedRow, HostGroup, LostClient, Ports, Share, Target, Unknown, Way,
 };
-use appliance_protocol::queries::plan::AccessPlan;
+use appliance_protocol::queries::plan::Plan;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::packet::always_open::DHCP;
 use appliance_resources::packet::{IGMP, UDP};
@@ -59,7 +59,7 @@ struct Wording {
 }
 
 /// There is no table if the change opens and closes nothing.
-pub(crate) fn tables(plan: &AccessPlan, is_wide: bool) -> Vec<PlanTable> {
+pub(crate) fn tables(plan: &Plan, is_wide: bool) -> Vec<PlanTable> {
     let wording = Wording { is_wide };
     let mut tables = Vec::from_iter(plan.change.groups.iter().map(|group| wording.table(plan, group)));
 
@@ -76,7 +76,7 @@ pub(crate) fn tables(plan: &AccessPlan, is_wide: bool) -> Vec<PlanTable> {
 }
 
 impl Wording {
-    fn table(self, plan: &AccessPlan, group: &HostGroup) -> PlanTable {
+    fn table(self, plan: &Plan, group: &HostGroup) -> PlanTable {
         PlanTable {
             hosts: group.hosts.clone(),
             title: format!("{} after this change", first_names(&group.hosts, self.limit(NAMED_MAX))),
@@ -206,7 +206,7 @@ impl Wording {
     }
 
     /// A reason that holds only for some hosts of the table names them.
-    fn unknown(self, plan: &AccessPlan, group: &HostGroup) -> Vec<String> {
+    fn unknown(self, plan: &Plan, group: &HostGroup) -> Vec<String> {
         let mut reasons: BTreeMap<Unknown, BTreeSet<&String>> = BTreeMap::new();
         for host in &group.hosts {
             let own = plan.unknown.iter().filter(|(_, hosts)| hosts.contains(host)).map(|(reason, _)| reason);

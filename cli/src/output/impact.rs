@@ -2,7 +2,7 @@
 
 use appliance_analysis::access::{Access, ChangedRow};
 use appliance_protocol::queries::impact::ImpactStatus;
-use appliance_protocol::queries::plan::AccessPlan;
+use appliance_protocol::queries::plan::Plan;
 use appliance_resources::text::printable;
 
 use crate::facts::impact::{Section, sections};
@@ -13,7 +13,7 @@ pub(crate) fn render(impact: &ImpactStatus) -> String {
 }
 
 /// The rows of a plan whose connections still pass, but with another translation.
-pub(crate) fn of_nat(mut plan: AccessPlan) -> String {
+pub(crate) fn of_nat(mut plan: Plan) -> String {
     plan.change.groups.iter_mut().for_each(|group| group.rows.retain(has_other_translation));
 
     let mut rows = Vec::new();

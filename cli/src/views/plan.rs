@@ -2,7 +2,7 @@
 
 use appliance_analysis::exposure::HostExposure;
 use appliance_analysis::policy_tests::CaseReport;
-use appliance_protocol::queries::plan::AccessPlan;
+use appliance_protocol::queries::plan::Plan;
 use unicode_width::UnicodeWidthStr;
 
 use super::page::{INDENT, Page, Span};
@@ -35,7 +35,7 @@ struct Column<'a> {
 }
 
 impl PlanView<'_> {
-    pub(crate) fn render(self, screen: Screen, plan: &AccessPlan) -> Page {
+    pub(crate) fn render(self, screen: Screen, plan: &Plan) -> Page {
         let mut page = Page::new(screen);
         if plan.is_empty() {
             page.message(0, "This change opens and closes nothing.", Tone::Plain);
@@ -74,7 +74,7 @@ impl PlanView<'_> {
         }
     }
 
-    fn add_table(self, page: &mut Page, plan: &AccessPlan, table: &PlanTable) {
+    fn add_table(self, page: &mut Page, plan: &Plan, table: &PlanTable) {
         page.paragraph(0, &[Span::new(format!("{}:", table.title), Tone::Strong)]);
         if !table.rows.is_empty() {
             add_rows(page, &table.rows, self.columns(&table.rows));

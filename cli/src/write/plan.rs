@@ -6,7 +6,7 @@ use appliance_analysis::access::Way;
 use appliance_analysis::policy_tests::CaseReport;
 use appliance_host::sockets::listeners;
 use appliance_protocol::queries::impact::ImpactStatus;
-use appliance_protocol::queries::plan::{AccessPlan, PlanStatus};
+use appliance_protocol::queries::plan::{Plan, PlanStatus};
 use appliance_resources::{Kind, Message, TrialSpec};
 use serde_json::{Value, json};
 
@@ -41,7 +41,7 @@ enum Parts {
 
 /// A plan that is about to be shown.
 pub(crate) struct Planned {
-    pub(crate) plan: AccessPlan,
+    pub(crate) plan: Plan,
     broken_tests: Vec<CaseReport>,
     is_wide: bool,
 }
@@ -152,7 +152,7 @@ impl PlanRequest {
 }
 
 impl Planned {
-    pub(crate) fn of(plan: AccessPlan) -> Planned {
+    pub(crate) fn of(plan: Plan) -> Planned {
         Planned { plan, broken_tests: Vec::new(), is_wide: false }
     }
 
@@ -189,7 +189,7 @@ fn print_released(env: &mut Environment, client: &Client, mut impact: ImpactStat
 }
 
 /// Names the unknown programs of this host, because this process may look into more processes than the node.
-pub(super) fn add_programs(client: &Client, plan: &mut AccessPlan) {
+pub(super) fn add_programs(client: &Client, plan: &mut Plan) {
     let own = [client.node().unwrap_or_default()];
     let mut groups = plan.change.groups.iter_mut();
     let Some(group) = groups.find(|group| client.is_local() && group.hosts == own) else { return };

@@ -10,7 +10,7 @@ use appliance_resources::rule::cidr::net_text;
 use appliance_resources::{Kind, parse_net};
 use serde::{Deserialize, Serialize};
 
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 
 /// The blocks of one address.
 #[derive(Debug, Serialize, Deserialize)]
@@ -54,9 +54,9 @@ pub struct Cause {
 
 impl BlockedAddress {
     /// The answer without the changes, which only the history has.
-    pub fn new(tracer: &Tracer, address: IpAddr, now: Time) -> BlockedAddress {
+    pub fn new(policy: &PreparedPolicy, address: IpAddr, now: Time) -> BlockedAddress {
         let (mut blocks, mut ends) = (Vec::new(), Vec::new());
-        for set in tracer.of_kind(Kind::GlobalNetworkSet).filter_map(|object| object.block()) {
+        for set in policy.of_kind(Kind::GlobalNetworkSet).filter_map(|object| object.block()) {
             let (name, end) = (&set.metadata.name, Time::of(&set.metadata.annotations));
             let entry =
                 set.spec.nets.iter().filter_map(|net| parse_net(net)).find(|net| net.contains(&address));

@@ -19,7 +19,7 @@ pub use crate::access::Way;
 use crate::access::{Gains, Ports};
 pub use crate::replacement::PolicyOfHost;
 use crate::replacement::Replacement;
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 
 /// If the new policy lacks more end times of rules and blocks than this, the result is unknown.
 const END_TIMES_MAX: usize = 8;
@@ -56,14 +56,14 @@ pub fn openings(
     now: Time,
 ) -> BTreeSet<Opening> {
     let renamed = with_later_name(before, after, now);
-    let before = PolicyOfHost { tracer: &renamed, node: after.node, bans: before.bans };
+    let before = PolicyOfHost { prepared: &renamed, node: after.node, bans: before.bans };
     let network = with_expected_addresses(network, [before, after]);
 
     let samples = SampleTimes::new(&future_ends(before, now), &future_ends(after, now), now);
     for time in samples.times {
-        let tracers = [before, after].map(|policy| policy.tracer.at(time));
-        let [earlier, later] = [(before, &tracers[0]), (after, &tracers[1])].map(|(policy, tracer)| {
-            State::new(tracer.as_ref().unwrap_or(policy.tracer), policy.bans, policy.node, time)
+        let at_time = [before, after].map(|policy| policy.prepared.at(time));
+        let [earlier, later] = [(before, &at_time[0]), (after, &at_time[1])].map(|(policy, prepared)| {
+            State::new(prepared.as_ref().unwrap_or(policy.prepared), policy.bans, policy.node, time)
         });
 
         let found = compare(&earlier, &later, after.node, &network);
@@ -86,19 +86,20 @@ pub fn narrows_ssh(
     now: Time,
     find_ports: impl FnOnce() -> BTreeSet<u16>,
 ) -> bool {
-    let mut ssh_ports = before.tracer.ssh_of(before.node).ports;
+    let mut ssh_ports = before.prepared.ssh_of(before.node).ports;
     if ssh_ports.is_empty() {
-        ssh_ports = &find_ports() | &after.tracer.ssh_of(after.node).ports;
+        ssh_ports = &find_ports() | &after.prepared.ssh_of(after.node).ports;
     }
 
     let renamed = with_later_name(before, after, now);
-    let before = PolicyOfHost { tracer: &renamed, node: after.node, bans: before.bans };
+    let before = PolicyOfHost { prepared: &renamed, node: after.node, bans: before.bans };
     let network = with_expected_addresses(network, [before, after]);
 
     let loses_ssh_at = |time: Time| {
-        let earlier = before.tracer.at(time);
-        let later = after.tracer.at(time);
-        let opposite = [later.as_ref().unwrap_or(after.tracer), earlier.as_ref().unwrap_or(before.tracer)];
+        let earlier = before.prepared.at(time);
+        let later = after.prepared.at(time);
+        let opposite =
+            [later.as_ref().unwrap_or(after.prepared), earlier.as_ref().unwrap_or(before.prepared)];
         let losses = Gains::at_tcp_ports(opposite, after.node, &network, &ssh_ports);
 
         let mut incoming =
@@ -114,28 +115,29 @@ pub fn narrows_ssh(
 /// The ends of the host's NAT, and of its policies that have a rule for one of these ports.
 fn future_ends_at_ports(policy: PolicyOfHost<'_>, ports: &BTreeSet<u16>, now: Time) -> BTreeSet<Time> {
     let ports = Ranges::of(ports.iter().copied());
-    let evaluator = policy.tracer.evaluator_of(policy.node);
+    let evaluator = policy.prepared.evaluator_of(policy.node);
     let at_ports =
         evaluator.all_rules().filter(|placed| ports.overlaps(&Ranges::new([placed.rule.port_span()])));
     let keys = BTreeSet::from_iter(at_ports.map(|placed| placed.policy));
 
     let of_rules =
-        keys.into_iter().filter_map(|key| policy.tracer.object(key)).flat_map(AnyResource::expiries);
-    let of_nat = policy.tracer.own_nat_of(policy.node).into_iter().filter_map(|nat| nat.end);
+        keys.into_iter().filter_map(|key| policy.prepared.object(key)).flat_map(AnyResource::expiries);
+    let of_nat = policy.prepared.own_nat_of(policy.node).into_iter().filter_map(|nat| nat.end);
     of_rules.chain(of_nat).filter(|end| *end > now).collect()
 }
 
 /// The objects of `before`, for the host with its name in `after`. The bans are left out, because a replacement has only those of one moment.
-fn with_later_name(before: PolicyOfHost<'_>, after: PolicyOfHost<'_>, now: Time) -> Tracer {
+fn with_later_name(before: PolicyOfHost<'_>, after: PolicyOfHost<'_>, now: Time) -> PreparedPolicy {
     let [earlier, later] = [before, after].map(|policy| PolicyOfHost { bans: &[], ..policy });
 
-    after.tracer.with_changes(Replacement::new(earlier, later, now).before)
+    after.prepared.with_changes(Replacement::new(earlier, later, now).before)
 }
 
 /// Adds an interface for each endpoint that names only addresses, if the host has none of them yet.
 fn with_expected_addresses(present: &HostNetwork, policies: [PolicyOfHost<'_>; 2]) -> HostNetwork {
     let mut network = present.clone();
-    for HostEndpoint { spec, .. } in policies.iter().flat_map(|policy| endpoints(policy.tracer, policy.node))
+    for HostEndpoint { spec, .. } in
+        policies.iter().flat_map(|policy| endpoints(policy.prepared, policy.node))
     {
         let addresses = Vec::from_iter(spec.expected_ips.iter().filter_map(|text| parse_net(text)));
         let is_missing = addresses.iter().all(|net| network.interface_with(net.addr()).is_none());
@@ -147,8 +149,8 @@ fn with_expected_addresses(present: &HostNetwork, policies: [PolicyOfHost<'_>; 2
     network
 }
 
-fn endpoints<'a>(tracer: &'a Tracer, node: &'a str) -> impl Iterator<Item = &'a HostEndpoint> {
-    tracer.of_kind(Kind::HostEndpoint).filter_map(move |object| match object {
+fn endpoints<'a>(policy: &'a PreparedPolicy, node: &'a str) -> impl Iterator<Item = &'a HostEndpoint> {
+    policy.of_kind(Kind::HostEndpoint).filter_map(move |object| match object {
         AnyResource::HostEndpoint(endpoint) if endpoint.spec.node == node => Some(endpoint),
         _ => None,
     })
@@ -177,7 +179,7 @@ impl SampleTimes {
 
 fn future_ends(policy: PolicyOfHost<'_>, now: Time) -> BTreeSet<Time> {
     let of_bans = policy.bans.iter().filter_map(|ban| ban.end);
-    policy.tracer.objects().expiries().chain(of_bans).filter(|end| *end > now).collect()
+    policy.prepared.objects().expiries().chain(of_bans).filter(|end| *end > now).collect()
 }
 
 /// What a host enforces at one time.
@@ -185,7 +187,7 @@ fn future_ends(policy: PolicyOfHost<'_>, now: Time) -> BTreeSet<Time> {
 /// Blocks, the clients of the cluster's ports and NAT are compared directly. They apply without an endpoint, and they count even if
 /// no cell shows them yet, as when a rule denies a blocked address too, or when no route leads to the target of a forward.
 struct State<'a> {
-    tracer: &'a Tracer,
+    policy: &'a PreparedPolicy,
     blocked: [Ranges; 2],
     cluster_clients: [Ranges; 2],
     nat: Vec<Nat>,
@@ -193,8 +195,8 @@ struct State<'a> {
 }
 
 impl<'a> State<'a> {
-    fn new(tracer: &'a Tracer, bans: &[Ban], node: &str, time: Time) -> State<'a> {
-        let evaluator = tracer.evaluator_of(node);
+    fn new(policy: &'a PreparedPolicy, bans: &[Ban], node: &str, time: Time) -> State<'a> {
+        let evaluator = policy.evaluator_of(node);
         let blocked = Family::ALL.map(|family| {
             let bans = bans.iter().filter(|ban| ban.end.is_none_or(|end| time < end));
             Ranges::new(evaluator.blocked(family).chain(bans.filter_map(|ban| family.range(&ban.net))))
@@ -202,11 +204,11 @@ impl<'a> State<'a> {
         let effect = |nat| Nat { name: String::new(), end: None, ..nat };
 
         State {
-            tracer,
+            policy,
             blocked,
             cluster_clients: Family::ALL.map(|family| evaluator.cluster_clients(family)),
-            nat: tracer.own_nat_of(node).into_iter().map(effect).collect(),
-            is_protected: endpoints(tracer, node).any(|endpoint| !endpoint.is_observed()),
+            nat: policy.own_nat_of(node).into_iter().map(effect).collect(),
+            is_protected: endpoints(policy, node).any(|endpoint| !endpoint.is_observed()),
         }
     }
 }
@@ -233,7 +235,7 @@ fn compare(before: &State<'_>, after: &State<'_>, node: &str, network: &HostNetw
         return found;
     }
 
-    let gains = Gains::new([before.tracer, after.tracer], node, network);
+    let gains = Gains::new([before.policy, after.policy], node, network);
     let connections = gains.ports().map(|(way, ports)| Opening::connections(way, &ports));
     let connections = Vec::from_iter(connections.flatten());
     if connections.is_empty() && gains.lifts_limit {
@@ -307,9 +309,9 @@ mod tests {
 
     const NOW: &str = "2027-01-01T00:00:00Z";
 
-    fn tracer(node: &str, text: &str) -> Tracer {
+    fn policy(node: &str, text: &str) -> PreparedPolicy {
         let endpoint = format!("HostEndpoint | name: {node} | node: {node}, interfaceName: '*'");
-        Tracer::new(
+        PreparedPolicy::new(
             objects(&text.replace("PROTECT", &endpoint).replace("HOST", node)),
             &ReportedAddresses::default(),
             Vec::new(),
@@ -318,8 +320,8 @@ mod tests {
 
     /// The host has another name in each policy.
     fn opened(before: &str, after: &str, bans: [&[Ban]; 2]) -> String {
-        let before = PolicyOfHost { tracer: &tracer("old", before), bans: bans[0], node: "old" };
-        let after = PolicyOfHost { tracer: &tracer("new", after), bans: bans[1], node: "new" };
+        let before = PolicyOfHost { prepared: &policy("old", before), bans: bans[0], node: "old" };
+        let after = PolicyOfHost { prepared: &policy("new", after), bans: bans[1], node: "new" };
 
         let found = openings(before, after, &HostNetwork::default(), NOW.parse().unwrap());
         Vec::from_iter(found.iter().map(Opening::to_string)).join(", ")
@@ -452,8 +454,8 @@ mod tests {
     }
 
     fn narrows_port(ssh_port: u16, before: &str, after: &str) -> bool {
-        let before = PolicyOfHost { tracer: &tracer("old", before), bans: &[], node: "old" };
-        let after = PolicyOfHost { tracer: &tracer("new", after), bans: &[], node: "new" };
+        let before = PolicyOfHost { prepared: &policy("old", before), bans: &[], node: "old" };
+        let after = PolicyOfHost { prepared: &policy("new", after), bans: &[], node: "new" };
 
         narrows_ssh(before, after, &HostNetwork::default(), NOW.parse().unwrap(), || [ssh_port].into())
     }

@@ -9,10 +9,10 @@ use appliance_resources::{AnyResource, Kind, Labels, ResourceKey};
 use ipnet::IpNet;
 
 use crate::evaluator::Changes;
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 
 /// It omits the bans, the contents of lists, and the facts that commands need only for their warnings.
-pub struct PreparedSource<'a>(pub &'a Tracer);
+pub struct PreparedSource<'a>(pub &'a PreparedPolicy);
 
 impl Source for PreparedSource<'_> {
     fn get(&self, key: &ResourceKey) -> Result<Option<AnyResource>, PlanError> {

@@ -15,7 +15,7 @@ use appliance_resources::{AnyResource, GlobalNetworkSet, Kind, ObjectMeta, Resou
 use ipnet::IpNet;
 
 use crate::evaluator::Changes;
-use crate::tracer::{KINDS, Tracer};
+use crate::tracer::{KINDS, PreparedPolicy};
 
 /// The name of the block that stands for the bans which only one policy has.
 const BANS_NAME: &str = "differing-bans";
@@ -24,7 +24,7 @@ const BANS_NAME: &str = "differing-bans";
 #[derive(Clone, Copy)]
 pub struct PolicyOfHost<'a> {
     /// The objects of the cluster, without the bans.
-    pub tracer: &'a Tracer,
+    pub prepared: &'a PreparedPolicy,
     /// The bans of the cluster.
     pub bans: &'a [Ban],
     /// The name of the host in that cluster.
@@ -53,9 +53,9 @@ impl Replacement {
     /// Only the bans that are in force `now` count.
     pub fn new(earlier: PolicyOfHost<'_>, later: PolicyOfHost<'_>, now: Time) -> Replacement {
         let renaming = Renaming { earlier, later_name: later.node };
-        let old = stored(earlier.tracer).map(|object| renaming.apply(object));
+        let old = stored(earlier.prepared).map(|object| renaming.apply(object));
         let old = BTreeMap::from_iter(old.map(|object| (object.key(), object)));
-        let new = BTreeMap::from_iter(stored(later.tracer).map(|object| (object.key(), object)));
+        let new = BTreeMap::from_iter(stored(later.prepared).map(|object| (object.key(), object)));
 
         let mut replacement = Replacement::default();
         for key in BTreeSet::from_iter(old.keys().chain(new.keys())) {
@@ -143,11 +143,11 @@ impl<'a> Renaming<'a> {
 
     /// The selector of a NatPolicy sees the real name of the host, whatever label its endpoint has.
     fn keep_selection(&self, nat: &AnyResource, selector: &mut String) {
-        let PolicyOfHost { tracer, node, .. } = self.earlier;
+        let PolicyOfHost { prepared: policy, node, .. } = self.earlier;
         let nat = NatPolicies::new([nat]);
-        let was_selected = !nat.of_host(node, |key| tracer.object(key)).is_empty();
+        let was_selected = !nat.of_host(node, |key| policy.object(key)).is_empty();
         let is_selected =
-            !nat.of_host(self.later_name, |key| tracer.object(&self.exchange_key(key))).is_empty();
+            !nat.of_host(self.later_name, |key| policy.object(&self.exchange_key(key))).is_empty();
 
         let host = protection::selector(self.later_name);
         match (was_selected, is_selected) {
@@ -158,9 +158,9 @@ impl<'a> Renaming<'a> {
     }
 }
 
-/// The stored objects that decide about packets. A tracer derives the policies for NAT again.
-fn stored(tracer: &Tracer) -> impl Iterator<Item = &AnyResource> {
-    KINDS.into_iter().flat_map(|kind| tracer.of_kind(kind)).filter(|object| !object.meta().is_derived)
+/// The stored objects that decide about packets. A policy derives the policies for NAT again.
+fn stored(policy: &PreparedPolicy) -> impl Iterator<Item = &AnyResource> {
+    KINDS.into_iter().flat_map(|kind| policy.of_kind(kind)).filter(|object| !object.meta().is_derived)
 }
 
 /// Whether two objects differ at most in the metadata that each store sets for itself.
@@ -227,22 +227,26 @@ mod tests {
         )
     }
 
-    fn tracer(text: &str, reported: &[(&str, &str)]) -> Tracer {
+    fn policy(text: &str, reported: &[(&str, &str)]) -> PreparedPolicy {
         let report = |(node, address): &(&str, &str)| {
             let interfaces = BTreeMap::from([("eth0".to_owned(), [address.parse().unwrap()].into())]);
             ((*node).to_owned(), interfaces.into())
         };
-        Tracer::new(objects(text), &ReportedAddresses::from_iter(reported.iter().map(report)), Vec::new())
+        PreparedPolicy::new(
+            objects(text),
+            &ReportedAddresses::from_iter(reported.iter().map(report)),
+            Vec::new(),
+        )
     }
 
-    fn policy<'a>(tracer: &'a Tracer, node: &'a str) -> PolicyOfHost<'a> {
-        PolicyOfHost { tracer, bans: &[], node }
+    fn of_host<'a>(prepared: &'a PreparedPolicy, node: &'a str) -> PolicyOfHost<'a> {
+        PolicyOfHost { prepared, bans: &[], node }
     }
 
     /// The NAT of a host, and its verdicts for some packets.
-    fn behaviour(tracer: &Tracer, node: &str) -> Vec<String> {
-        let evaluator = tracer.evaluator_of(node);
-        let mut lines = Vec::from_iter(tracer.own_nat_of(node).iter().map(|nat| format!("{nat:?}")));
+    fn behaviour(policy: &PreparedPolicy, node: &str) -> Vec<String> {
+        let evaluator = policy.evaluator_of(node);
+        let mut lines = Vec::from_iter(policy.own_nat_of(node).iter().map(|nat| format!("{nat:?}")));
 
         for (from, client) in
             ["eth0", "w1", "w2"].into_iter().flat_map(|from| (1..=6).map(move |last| (from, last)))
@@ -260,12 +264,12 @@ mod tests {
     #[test]
     fn host_has_the_verdicts_of_each_policy_under_its_later_name() {
         let cluster = [host("a", 1), host("b", 2), host("c", 3)].concat();
-        let earlier = tracer(&cluster, &[("a", "10.0.0.4"), ("b", "10.0.0.5")]);
-        let later = tracer(&[host("a", 2), host("c", 1)].concat(), &[("a", "10.0.0.5"), ("c", "10.0.0.6")]);
+        let earlier = policy(&cluster, &[("a", "10.0.0.4"), ("b", "10.0.0.5")]);
+        let later = policy(&[host("a", 2), host("c", 1)].concat(), &[("a", "10.0.0.5"), ("c", "10.0.0.6")]);
 
         for (old, new) in [("a", "a"), ("a", "b"), ("a", "c"), ("b", "a"), ("b", "d"), ("d", "a")] {
             let Replacement { before, after } =
-                Replacement::new(policy(&earlier, old), policy(&later, new), NOW);
+                Replacement::new(of_host(&earlier, old), of_host(&later, new), NOW);
             assert!(before.keys().eq(after.keys()));
             assert!(before.values().flatten().all(|object| object.validate().is_ok()));
 
@@ -281,21 +285,24 @@ mod tests {
 
     #[test]
     fn equal_objects_of_another_store_are_left_out() {
-        let earlier = tracer(&host("a", 1), &[]);
+        let earlier = policy(&host("a", 1), &[]);
         let later =
-            tracer(&host("a", 1).replace("| name:", "| uid: other, resourceVersion: '7', name:"), &[]);
+            policy(&host("a", 1).replace("| name:", "| uid: other, resourceVersion: '7', name:"), &[]);
 
-        assert_eq!(Replacement::new(policy(&earlier, "a"), policy(&later, "a"), NOW), Replacement::default());
+        assert_eq!(
+            Replacement::new(of_host(&earlier, "a"), of_host(&later, "a"), NOW),
+            Replacement::default()
+        );
     }
 
     #[test]
     fn differing_bans_become_one_block() {
         let ban = |last: u8, end| Ban { net: format!("192.0.2.{last}/32").parse().unwrap(), end };
-        let empty = Tracer::default();
+        let empty = PreparedPolicy::default();
         let earlier = [ban(1, None), ban(2, None), ban(3, Some(NOW)), ban(4, Some(Time(NOW.0 + 1)))];
         let later = [ban(1, None), ban(2, Some(NOW)), ban(5, None)];
 
-        let with = |bans| PolicyOfHost { bans, ..policy(&empty, "a") };
+        let with = |bans| PolicyOfHost { bans, ..of_host(&empty, "a") };
         let Replacement { before, after } = Replacement::new(with(&earlier), with(&later), NOW);
 
         let nets = |changes: Changes| {

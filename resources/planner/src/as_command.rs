@@ -24,7 +24,7 @@ use crate::cluster_access::{self, ClusterClients};
 use crate::list_source;
 use crate::nat::rule::NatRule;
 use crate::peers::Peers;
-use crate::plan::{Operation, Plan};
+use crate::plan::{ObjectPlan, Operation};
 use crate::ports::Ports;
 use crate::rule::id::RuleId;
 use crate::rule::periods::{Options, Periods};
@@ -291,7 +291,7 @@ pub(crate) fn name(object: &AnyResource) -> String {
 }
 
 /// The commands that end (`-`) and begin (`+`), and the lists and other objects that get another content (`~`).
-pub(crate) fn difference(plan: &Plan, now: Time) -> Vec<DifferenceLine> {
+pub(crate) fn difference(plan: &ObjectPlan, now: Time) -> Vec<DifferenceLine> {
     let changes = plan.changes().map(|step| Change {
         key: step.key.clone(),
         existed: step.version != 0,

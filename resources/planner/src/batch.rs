@@ -15,7 +15,7 @@ use crate::fleet::{Fleet, Host};
 use crate::list::{List, Purpose};
 use crate::nat::NatRules;
 use crate::peers::Peers;
-use crate::plan::{Plan, metadata};
+use crate::plan::{ObjectPlan, metadata};
 use crate::rule::{Rules, add_tier};
 use crate::source::{PlanError, Source};
 use crate::text::{NAMED_MAX, first_names, slug};
@@ -42,7 +42,12 @@ pub(crate) struct Batch {
 
 impl Batch {
     /// Adds to the plan that protects these hosts.
-    pub(crate) fn plan(&self, fleet: &Fleet<'_>, hosts: &[&Host], plan: &mut Plan) -> Result<(), PlanError> {
+    pub(crate) fn plan(
+        &self,
+        fleet: &Fleet<'_>,
+        hosts: &[&Host],
+        plan: &mut ObjectPlan,
+    ) -> Result<(), PlanError> {
         // A batch has no downloads, and gets the checks of a direct write even in a trial.
         let facts = &Facts::at(fleet.now);
 
@@ -68,7 +73,7 @@ impl Batch {
         warn_of_other_policies(fleet, hosts, plan)
     }
 
-    fn write_ordered(&self, source: &dyn Source, plan: &mut Plan) -> Result<(), PlanError> {
+    fn write_ordered(&self, source: &dyn Source, plan: &mut ObjectPlan) -> Result<(), PlanError> {
         let selector = self
             .to
             .host_selector(source)?
@@ -123,7 +128,11 @@ fn parts<'a>(ingress: &'a [Rule], egress: &'a [Rule]) -> impl Iterator<Item = Po
     })
 }
 
-fn warn_of_other_policies(fleet: &Fleet<'_>, hosts: &[&Host], plan: &mut Plan) -> Result<(), PlanError> {
+fn warn_of_other_policies(
+    fleet: &Fleet<'_>,
+    hosts: &[&Host],
+    plan: &mut ObjectPlan,
+) -> Result<(), PlanError> {
     let applies = |policy: &&AnyResource| {
         let selector = policy.policy().and_then(|spec| spec.selector.parse::<Selector>().ok());
         selector.is_some_and(|selector| hosts.iter().any(|host| selector.matches(host.labels())))

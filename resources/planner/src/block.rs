@@ -17,7 +17,7 @@ use crate::fleet;
 use crate::list::{self, List, Purpose};
 use crate::nets::{NetSet, entries};
 use crate::never_block::warn_of_ssh_clients;
-use crate::plan::{Plan, lasts, metadata};
+use crate::plan::{ObjectPlan, lasts, metadata};
 use crate::source::{PlanError, Source};
 use crate::text::{NAMED_MAX, slug};
 
@@ -49,8 +49,8 @@ pub enum Unblock {
 }
 
 impl Block {
-    pub(crate) fn plan(&self, source: &dyn Source, facts: &Facts) -> Result<Plan, PlanError> {
-        let mut plan = Plan::default();
+    pub(crate) fn plan(&self, source: &dyn Source, facts: &Facts) -> Result<ObjectPlan, PlanError> {
+        let mut plan = ObjectPlan::default();
         match self {
             Block::List { list, end } => {
                 list.replace(source, facts, &mut plan, Purpose::Block { end: *end })?
@@ -71,7 +71,7 @@ impl Block {
 
 pub(crate) fn block(
     source: &dyn Source,
-    plan: &mut Plan,
+    plan: &mut ObjectPlan,
     net: IpNet,
     by: Option<&str>,
     mut end: Option<Time>,
@@ -114,7 +114,7 @@ pub(crate) fn block(
 }
 
 impl Unblock {
-    pub(crate) fn plan(&self, source: &dyn Source, now: Time) -> Result<Plan, PlanError> {
+    pub(crate) fn plan(&self, source: &dyn Source, now: Time) -> Result<ObjectPlan, PlanError> {
         match self {
             Unblock::List(name) => list::unblock(source, name),
             Unblock::Addresses { nets, by } => unblock(source, nets, by.as_deref(), now),
@@ -122,8 +122,13 @@ impl Unblock {
     }
 }
 
-fn unblock(source: &dyn Source, nets: &[IpNet], by: Option<&str>, now: Time) -> Result<Plan, PlanError> {
-    let (mut plan, mut blocks) = (Plan::default(), Vec::new());
+fn unblock(
+    source: &dyn Source,
+    nets: &[IpNet],
+    by: Option<&str>,
+    now: Time,
+) -> Result<ObjectPlan, PlanError> {
+    let (mut plan, mut blocks) = (ObjectPlan::default(), Vec::new());
     for net in nets {
         match source.get(&key(*net, by))? {
             Some(own) => blocks.push(own),
@@ -175,7 +180,7 @@ fn unblock(source: &dyn Source, nets: &[IpNet], by: Option<&str>, now: Time) -> 
 /// The command of a program succeeds anyway. It comes too often to read the lists.
 fn warn_of_other_owners(
     source: &dyn Source,
-    plan: &mut Plan,
+    plan: &mut ObjectPlan,
     net: IpNet,
     by: Option<&str>,
     now: Time,

@@ -10,7 +10,7 @@ use appliance_resources::{AnyResource, ClusterAccess, Kind, Message, ResourceKey
 use ipnet::IpNet;
 
 use crate::peers::Peers;
-use crate::plan::{self, Plan};
+use crate::plan::{self, ObjectPlan};
 use crate::source::{PlanError, Source};
 use crate::text::{NAMED_MAX, command, first_names};
 
@@ -63,7 +63,7 @@ impl ClusterClients {
         vec![VERB.to_owned(), "--from".to_owned(), from]
     }
 
-    pub(crate) fn plan(&self, source: &dyn Source) -> Result<Plan, PlanError> {
+    pub(crate) fn plan(&self, source: &dyn Source) -> Result<ObjectPlan, PlanError> {
         let key = ResourceKey::global(Kind::ClusterAccess, CLUSTER_ACCESS);
         let stored = source.get(&key)?;
         let earlier = match &stored {
@@ -71,7 +71,7 @@ impl ClusterClients {
             _ => ClusterClients::Anyone,
         };
 
-        let mut plan = Plan::default();
+        let mut plan = ObjectPlan::default();
         match (self, &stored) {
             _ if *self == earlier => plan.depend_on(key, stored.as_ref()),
             (ClusterClients::Anyone, stored) => stored.iter().for_each(|stored| plan.delete(stored)),
@@ -117,7 +117,7 @@ fn check_relays(source: &dyn Source, nets: &BTreeSet<IpNet>) -> Result<(), PlanE
 }
 
 /// A user may expect that the command adds to the earlier networks.
-fn warn_of_lost_networks(earlier: &ClusterClients, nets: &BTreeSet<IpNet>, plan: &mut Plan) {
+fn warn_of_lost_networks(earlier: &ClusterClients, nets: &BTreeSet<IpNet>, plan: &mut ObjectPlan) {
     let ClusterClients::Limited(earlier) = earlier else { return };
     let lost = earlier.iter().filter(|earlier| !nets.iter().any(|net| net.contains(*earlier)));
 

@@ -12,7 +12,7 @@ use appliance_resources::{
     AnyResource, FelixConfigurationSpec, HostEndpoint, Kind, Labels, Message, ResourceKey,
 };
 
-use crate::plan::{Operation, Plan};
+use crate::plan::{ObjectPlan, Operation};
 use crate::source::{PlanError, Source, as_configuration, as_endpoint, in_force};
 use crate::text::{NAMED_MAX, command, first_names};
 
@@ -51,7 +51,7 @@ pub(crate) struct Host {
 }
 
 impl<'a> Fleet<'a> {
-    pub(crate) fn read(source: &'a dyn Source, plan: &Plan, now: Time) -> Result<Fleet<'a>, PlanError> {
+    pub(crate) fn read(source: &'a dyn Source, plan: &ObjectPlan, now: Time) -> Result<Fleet<'a>, PlanError> {
         let (nodes, endpoints) = (after(source, plan, Kind::Node)?, after(source, plan, Kind::HostEndpoint)?);
         let (configurations, disarmed) =
             (after(source, plan, Kind::FelixConfiguration)?, disarmed(source, now)?);
@@ -83,7 +83,7 @@ impl<'a> Fleet<'a> {
     }
 
     /// All policies after a plan. A cluster can have thousands, so a command for one rule must not read them.
-    pub(crate) fn policies(&self, plan: &Plan) -> Result<Vec<AnyResource>, PlanError> {
+    pub(crate) fn policies(&self, plan: &ObjectPlan) -> Result<Vec<AnyResource>, PlanError> {
         Ok(after(self.source, plan, Kind::GlobalNetworkPolicy)?.into_values().collect())
     }
 }
@@ -102,7 +102,7 @@ impl Host {
 /// The objects of a kind that are in force after a plan.
 fn after(
     source: &dyn Source,
-    plan: &Plan,
+    plan: &ObjectPlan,
     kind: Kind,
 ) -> Result<BTreeMap<ResourceKey, AnyResource>, PlanError> {
     let mut objects: BTreeMap<_, _> =
@@ -130,7 +130,7 @@ pub(crate) fn disarmed(source: &dyn Source, now: Time) -> Result<BTreeSet<String
 }
 
 /// Warns of the hosts that have an endpoint, but accept packets that their policy denies.
-pub(crate) fn warn_of_gaps(hosts: &[&Host], plan: &mut Plan) {
+pub(crate) fn warn_of_gaps(hosts: &[&Host], plan: &mut ObjectPlan) {
     let with = |has_gap: fn(&Host) -> bool| -> BTreeSet<&String> {
         hosts.iter().filter(|host| !host.is_open && has_gap(host)).map(|host| &host.name).collect()
     };
@@ -153,7 +153,7 @@ pub(crate) fn warn_of_gaps(hosts: &[&Host], plan: &mut Plan) {
     }
 }
 
-pub(crate) fn warn_of_disarmed<'a>(hosts: impl Iterator<Item = &'a String>, plan: &mut Plan) {
+pub(crate) fn warn_of_disarmed<'a>(hosts: impl Iterator<Item = &'a String>, plan: &mut ObjectPlan) {
     let hosts: BTreeSet<&String> = hosts.collect();
     if !hosts.is_empty() {
         let message = format!(

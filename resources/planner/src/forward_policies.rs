@@ -9,7 +9,7 @@ use appliance_resources::rule::options::RuleOptions;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Rule, Selector};
 
 use crate::fleet::{Fleet, Host};
-use crate::plan::Plan;
+use crate::plan::ObjectPlan;
 use crate::source::{PlanError, in_force};
 
 /// Upper limit for the rules of one command that are compared with a host.
@@ -30,7 +30,7 @@ pub(crate) fn compare(
     fleet: &Fleet<'_>,
     host: &Host,
     network: &HostNetwork,
-    plan: &mut Plan,
+    plan: &mut ObjectPlan,
 ) -> Result<(), PlanError> {
     let new = Forwarded::of(keys.iter().filter_map(|key| plan.object(key)));
     if network.forward_policies.is_empty()
@@ -85,7 +85,7 @@ fn warning(by: &ForeignDrop, host: &str, which: &str, needs_past_docker: bool) -
 }
 
 /// The stored rules with `--past-docker` that a host keeps. They can cover the connections of a new rule.
-fn of_host(fleet: &Fleet<'_>, host: &Host, plan: &Plan) -> Result<Forwarded, PlanError> {
+fn of_host(fleet: &Fleet<'_>, host: &Host, plan: &ObjectPlan) -> Result<Forwarded, PlanError> {
     let selects = |text: &str| text.parse::<Selector>().is_ok_and(|selector| selector.matches(host.labels()));
     let applies = |object: &&AnyResource| match object {
         AnyResource::NatPolicy(nat) => nat.spec.past_docker && selects(&nat.spec.selector),

@@ -1,7 +1,7 @@
 //! Turns a command and the stored objects into changes and warnings. It has no clock and no I/O.
 //!
 //! ```text
-//!   CommandSpec ─► Request::parse ─► Request::plan ─► Plan: changes, conditions, results, warnings
+//!   CommandSpec ─► Request::parse ─► Request::plan ─► ObjectPlan: changes, conditions, results, warnings
 //!                        │              ▲       ▲
 //!                  Request::needs ─► Facts    Source: the stored objects
 //! ```

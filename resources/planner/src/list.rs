@@ -19,7 +19,7 @@ use crate::facts::Facts;
 use crate::list_source::{self, Origin, how_to_accept, is_standalone, mark_standalone, part_prefix};
 use crate::nets::{self, entries};
 use crate::never_block::{Omission, warn_of_ssh_clients};
-use crate::plan::{Operation, Plan, lasts, metadata};
+use crate::plan::{ObjectPlan, Operation, lasts, metadata};
 use crate::sharp_change;
 use crate::source::{PlanError, Source, in_force, is_host};
 use crate::text::command;
@@ -111,16 +111,16 @@ impl List {
     }
 
     /// Plans `list`.
-    pub(crate) fn store(&self, source: &dyn Source, facts: &Facts) -> Result<Plan, PlanError> {
-        let mut plan = Plan::default();
+    pub(crate) fn store(&self, source: &dyn Source, facts: &Facts) -> Result<ObjectPlan, PlanError> {
+        let mut plan = ObjectPlan::default();
         self.replace(source, facts, &mut plan, Purpose::Rules)?;
         Ok(plan)
     }
 
     /// Plans `refresh`.
-    pub(crate) fn refresh(&self, source: &dyn Source, facts: &Facts) -> Result<Plan, PlanError> {
+    pub(crate) fn refresh(&self, source: &dyn Source, facts: &Facts) -> Result<ObjectPlan, PlanError> {
         let is_block = facts.downloads.get(&self.name).is_some_and(|download| download.spec.block);
-        let mut plan = Plan::default();
+        let mut plan = ObjectPlan::default();
         self.replace(
             source,
             facts,
@@ -135,7 +135,7 @@ impl List {
         &self,
         source: &dyn Source,
         facts: &Facts,
-        plan: &mut Plan,
+        plan: &mut ObjectPlan,
         mut purpose: Purpose,
     ) -> Result<(), PlanError> {
         let (name, stored) = (&self.name, parts(source, &self.name, purpose)?);
@@ -181,7 +181,7 @@ impl List {
     fn without_omissions(
         &self,
         source: &dyn Source,
-        plan: &mut Plan,
+        plan: &mut ObjectPlan,
         purpose: Purpose,
         download: Option<&ListSourceSpec>,
         before: &[IpNet],
@@ -219,7 +219,7 @@ impl List {
         before: &[IpNet],
         after: &[IpNet],
         has_same_urls: bool,
-        plan: &mut Plan,
+        plan: &mut ObjectPlan,
     ) -> Result<(), Message> {
         let name = &self.name;
         let (very_wide, smaller) =
@@ -247,7 +247,7 @@ impl List {
     fn write_parts(
         &self,
         source: &dyn Source,
-        plan: &mut Plan,
+        plan: &mut ObjectPlan,
         purpose: Purpose,
         nets: &[IpNet],
         stored: &[AnyResource],
@@ -318,8 +318,8 @@ impl Purpose {
 }
 
 /// Plans the deletion of a blocked list.
-pub(crate) fn unblock(source: &dyn Source, name: &str) -> Result<Plan, PlanError> {
-    let (mut plan, parts) = (Plan::default(), parts(source, name, Purpose::Block { end: None })?);
+pub(crate) fn unblock(source: &dyn Source, name: &str) -> Result<ObjectPlan, PlanError> {
+    let (mut plan, parts) = (ObjectPlan::default(), parts(source, name, Purpose::Block { end: None })?);
     let followed =
         list_source::find(source, name)?.filter(|followed| followed.spec.block).map(AnyResource::from);
     if let Some(followed) = &followed {
@@ -338,7 +338,7 @@ pub(crate) fn unblock(source: &dyn Source, name: &str) -> Result<Plan, PlanError
 /// The labels and the networks of the wanted sets that are in force after a plan, without the blocks.
 pub(crate) fn sets_after(
     source: &dyn Source,
-    plan: &Plan,
+    plan: &ObjectPlan,
     is_wanted: &dyn Fn(&Labels) -> bool,
 ) -> Result<Vec<(Labels, Vec<IpNet>)>, PlanError> {
     let stored = in_force(source, Kind::GlobalNetworkSet, &format!("!{BLOCK}"))?;

@@ -6,13 +6,13 @@ use appliance_resources::{AnyResource, Kind, Message};
 
 use crate::facts::Facts;
 use crate::list_source;
-use crate::plan::Plan;
+use crate::plan::ObjectPlan;
 use crate::rule::id::{RuleId, uses_list};
 use crate::source::{PlanError, Source};
 use crate::text::{NAMED_MAX, command, first_names};
 
 /// A list that does not exist is no error, so that a script can be repeated.
-pub(crate) fn plan(source: &dyn Source, name: &str, facts: &Facts) -> Result<Plan, PlanError> {
+pub(crate) fn plan(source: &dyn Source, name: &str, facts: &Facts) -> Result<ObjectPlan, PlanError> {
     let parts = source.list(Kind::GlobalNetworkSet, &format!("{LIST}={name}"))?;
     let followed = list_source::find(source, name)?;
 
@@ -22,7 +22,7 @@ pub(crate) fn plan(source: &dyn Source, name: &str, facts: &Facts) -> Result<Pla
         return Err(why.then(command(["unblock", "--list", name])).into());
     }
 
-    let mut plan = Plan::default();
+    let mut plan = ObjectPlan::default();
     followed.map(AnyResource::from).iter().chain(&parts).for_each(|object| plan.delete(object));
     if plan.is_change() {
         refuse_if_used(source, name)?;

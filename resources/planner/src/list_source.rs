@@ -8,7 +8,7 @@ use appliance_resources::{AnyResource, Kind, ListSource, ListSourceSpec, Message
 use ipnet::IpNet;
 
 use crate::facts::Download;
-use crate::plan::{Plan, metadata};
+use crate::plan::{ObjectPlan, metadata};
 use crate::source::{PlanError, Source};
 use crate::text::{command, duration, slug};
 
@@ -45,7 +45,7 @@ impl Origin {
         is_standalone: bool,
         stored: Option<&ListSource>,
         download: Option<&Download>,
-        plan: &mut Plan,
+        plan: &mut ObjectPlan,
     ) -> Result<Option<ListSourceSpec>, PlanError> {
         let object = stored.cloned().map(AnyResource::from);
         let downloaded = download.map(|download| &download.spec);
@@ -131,7 +131,7 @@ pub(crate) fn find(source: &dyn Source, list: &str) -> Result<Option<ListSource>
 }
 
 /// Warns of the lists whose restored content lasts only until their next download.
-pub(crate) fn warn_of_restored(source: &dyn Source, plan: &mut Plan) -> Result<(), PlanError> {
+pub(crate) fn warn_of_restored(source: &dyn Source, plan: &mut ObjectPlan) -> Result<(), PlanError> {
     for stored in source.list(Kind::ListSource, "")? {
         let name = &stored.meta().name;
         let prefix = part_prefix(name);

@@ -12,7 +12,7 @@ use appliance_resources::{AnyResource, Kind, ObjectMeta, SafetySettings, parse_n
 use ipnet::IpNet;
 
 use crate::nets::{NetSet, entries};
-use crate::plan::Plan;
+use crate::plan::ObjectPlan;
 use crate::source::{PlanError, Source, as_configuration};
 use crate::text::{NAMED_MAX, first_names};
 
@@ -24,11 +24,11 @@ pub struct NeverBlock {
 }
 
 impl NeverBlock {
-    pub(crate) fn plan(&self, source: &dyn Source, is_trial: bool) -> Result<Plan, PlanError> {
+    pub(crate) fn plan(&self, source: &dyn Source, is_trial: bool) -> Result<ObjectPlan, PlanError> {
         if is_trial {
             return Err("never-block cannot be tried, and needs no trial; leave out --confirm".into());
         }
-        let (mut plan, stored) = (Plan::default(), settings(source)?);
+        let (mut plan, stored) = (ObjectPlan::default(), settings(source)?);
         let mut next = stored.clone().unwrap_or_else(|| SafetySettings {
             metadata: ObjectMeta::named(SAFETY_SETTINGS),
             ..SafetySettings::default()
@@ -128,7 +128,7 @@ impl Omission {
     }
 
     /// The content of a list without these addresses. A warning names those that it had.
-    pub(crate) fn apply(&self, list: &str, nets: Vec<IpNet>, plan: &mut Plan) -> Vec<IpNet> {
+    pub(crate) fn apply(&self, list: &str, nets: Vec<IpNet>, plan: &mut ObjectPlan) -> Vec<IpNet> {
         let mut omitted = Vec::new();
         for net in &nets {
             for own in self.nets.overlapping(net) {
@@ -148,7 +148,7 @@ impl Omission {
 pub(crate) fn warn_of_ssh_clients(
     source: &dyn Source,
     nets: &[IpNet],
-    plan: &mut Plan,
+    plan: &mut ObjectPlan,
 ) -> Result<(), PlanError> {
     let clients = Omission::ssh_clients(source)?.nets;
     let names = first_names(nets.iter().filter(|net| clients.overlaps(net)).map(net_text), NAMED_MAX);

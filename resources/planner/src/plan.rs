@@ -10,7 +10,7 @@ use appliance_resources::{AnyResource, GlobalNetworkSet, Message, ObjectMeta, Re
 
 /// The result of planning. It holds only while each of its objects has the version that was read.
 #[derive(Debug, Default)]
-pub struct Plan {
+pub struct ObjectPlan {
     steps: Vec<Step>,
     /// The position of each object in `steps`.
     positions: BTreeMap<ResourceKey, usize>,
@@ -72,7 +72,7 @@ pub enum Operation {
     Read,
 }
 
-impl Plan {
+impl ObjectPlan {
     /// Writes an object, unless it is equal to `stored`. Returns whether it does.
     pub(crate) fn put(&mut self, mut wanted: AnyResource, stored: Option<&AnyResource>) -> bool {
         wanted.set_defaults();
@@ -134,7 +134,7 @@ impl Plan {
     }
 
     /// Adds the steps and the warnings of another plan.
-    pub(crate) fn append(&mut self, other: Plan) {
+    pub(crate) fn append(&mut self, other: ObjectPlan) {
         other.steps.into_iter().for_each(|step| self.merge(step));
         self.stated_rules.extend(other.stated_rules);
         self.depends_on_endpoints |= other.depends_on_endpoints;

@@ -27,7 +27,7 @@ pub use crate::fleet::SshSearch;
 use crate::fleet::{self, Fleet};
 use crate::nets::{NetSet, entries};
 use crate::peers::{Peers, Resolved};
-use crate::plan::{Plan, StatedRule};
+use crate::plan::{ObjectPlan, StatedRule};
 use crate::ports::Ports;
 use crate::protect_bridges;
 use crate::rule::id::{Ends, RuleId};
@@ -88,9 +88,9 @@ impl Protect {
         self.ssh_on.iter().chain(&self.guests).any(|names| !names.is_empty())
     }
 
-    pub(crate) fn plan(&self, source: &dyn Source, facts: &Facts) -> Result<Plan, PlanError> {
+    pub(crate) fn plan(&self, source: &dyn Source, facts: &Facts) -> Result<ObjectPlan, PlanError> {
         let stored = Stored::read(source)?;
-        let mut plan = Plan::default();
+        let mut plan = ObjectPlan::default();
         if facts.hosts.len() * self.allow.len() > RULES_MAX {
             return Err(format!("--allow would write more than {RULES_MAX} rules, one for each host and port; use `allow --to all`").into());
         }
@@ -119,7 +119,7 @@ impl Protect {
     fn plan_allowed(
         &self,
         source: &dyn Source,
-        plan: &mut Plan,
+        plan: &mut ObjectPlan,
         host: &str,
         now: Time,
     ) -> Result<(), PlanError> {
@@ -154,7 +154,7 @@ impl Protect {
         &self,
         source: &dyn Source,
         stored: &Stored,
-        plan: &mut Plan,
+        plan: &mut ObjectPlan,
         host: &str,
         search: &SshSearch,
     ) -> Result<(), PlanError> {
@@ -176,7 +176,7 @@ impl Protect {
         &self,
         source: &dyn Source,
         stored: &Stored,
-        plan: &mut Plan,
+        plan: &mut ObjectPlan,
         host: &str,
         mut labels: Labels,
         search: &SshSearch,
@@ -231,7 +231,7 @@ impl Protect {
         &self,
         source: &dyn Source,
         stored: &Stored,
-        plan: &mut Plan,
+        plan: &mut ObjectPlan,
         host: &str,
         search: &SshSearch,
     ) -> Result<(), PlanError> {
@@ -297,7 +297,7 @@ impl Protect {
     pub(crate) fn warn_of_blocked_clients(
         &self,
         source: &dyn Source,
-        plan: &mut Plan,
+        plan: &mut ObjectPlan,
     ) -> Result<(), PlanError> {
         let Some(clients) = self.ssh_from.as_ref().filter(|clients| !clients.is_empty()) else {
             return Ok(());
@@ -379,7 +379,7 @@ pub fn join(
     mut protect: Protect,
     ssh_ports: &BTreeSet<u16>,
     now: Time,
-) -> Result<Plan, PlanError> {
+) -> Result<ObjectPlan, PlanError> {
     let host = node.metadata.name.clone();
 
     // Nobody watches the join, so the ports that the host has found stay open beside those of the token.
@@ -394,7 +394,11 @@ pub fn join(
 ///
 /// If the cluster still has its endpoint, the labels there stay. Only the settings return without which the host would be more open,
 /// or its SSH server unreachable.
-pub fn protect_again(source: &dyn Source, node: Node, kept: &KeptProtection) -> Result<Plan, PlanError> {
+pub fn protect_again(
+    source: &dyn Source,
+    node: Node,
+    kept: &KeptProtection,
+) -> Result<ObjectPlan, PlanError> {
     let host = &node.metadata.name;
     let stored = Stored::read(source)?;
     let closes_host = |endpoint: &&HostEndpoint| {
@@ -403,7 +407,7 @@ pub fn protect_again(source: &dyn Source, node: Node, kept: &KeptProtection) -> 
     };
     let endpoint = stored.endpoints.iter().filter_map(as_endpoint).find(closes_host);
     if endpoint.is_some_and(|endpoint| !protection::is_own_endpoint(endpoint)) {
-        return Ok(Plan::default());
+        return Ok(ObjectPlan::default());
     }
 
     let mut labels = kept.labels.clone();
@@ -426,7 +430,7 @@ pub fn protect_again(source: &dyn Source, node: Node, kept: &KeptProtection) -> 
 }
 
 /// Plans a protection for which the host is not asked, and which has neither a preview nor a trial.
-fn plan_unattended(source: &dyn Source, node: Node, protect: &mut Protect) -> Result<Plan, PlanError> {
+fn plan_unattended(source: &dyn Source, node: Node, protect: &mut Protect) -> Result<ObjectPlan, PlanError> {
     let stored = Stored::read(source)?;
     let host = node.metadata.name.clone();
     let old = source.get(&ResourceKey::global(Kind::Node, &host))?;
@@ -440,7 +444,7 @@ fn plan_unattended(source: &dyn Source, node: Node, protect: &mut Protect) -> Re
         protect.ssh_ports.insert(SSH_PORT);
     }
 
-    let mut plan = Plan::default();
+    let mut plan = ObjectPlan::default();
     protect.plan_host(
         source,
         &stored,
@@ -460,8 +464,8 @@ pub fn add_ssh_ports(
     host: &str,
     ports: &BTreeSet<u16>,
     limit: usize,
-) -> Result<Plan, PlanError> {
-    let (stored, mut plan) = (Stored::read(source)?, Plan::default());
+) -> Result<ObjectPlan, PlanError> {
+    let (stored, mut plan) = (Stored::read(source)?, ObjectPlan::default());
     let node = source.get(&ResourceKey::global(Kind::Node, host))?;
     let (Some(own), Some(node)) = (stored.configuration(host), node) else { return Ok(plan) };
     let mut ssh = Ssh::of(own);
@@ -510,7 +514,7 @@ impl Stored {
     }
 
     /// The endpoint of an earlier protection. Checks the others of the host, because an interface has only one endpoint.
-    fn endpoint(&self, host: &str, plan: &mut Plan) -> Result<Option<&HostEndpoint>, String> {
+    fn endpoint(&self, host: &str, plan: &mut ObjectPlan) -> Result<Option<&HostEndpoint>, String> {
         let (own_name, mut own) = (protection::endpoint_key(host).name, None);
         let endpoints = self.endpoints.iter().filter_map(as_endpoint);
         for endpoint in
@@ -535,7 +539,7 @@ impl Stored {
     }
 
     /// Plans what all protected hosts share. A policy that a user has changed stays as it is.
-    pub(crate) fn plan_shared(&self, source: &dyn Source, plan: &mut Plan) -> Result<(), PlanError> {
+    pub(crate) fn plan_shared(&self, source: &dyn Source, plan: &mut ObjectPlan) -> Result<(), PlanError> {
         self.depend_on_shared_settings(source, plan);
         for policy in protection::policies() {
             let stored = source.get(&policy.key())?;
@@ -545,7 +549,7 @@ impl Stored {
     }
 
     /// A host gets no failsafe ports of its own if the shared ones have its SSH port, so these must not change meanwhile.
-    fn depend_on_shared_settings(&self, source: &dyn Source, plan: &mut Plan) {
+    fn depend_on_shared_settings(&self, source: &dyn Source, plan: &mut ObjectPlan) {
         let tried = source
             .on_trial()
             .keys()

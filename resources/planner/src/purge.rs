@@ -7,7 +7,7 @@ use appliance_resources::{AnyResource, Kind, protection};
 
 use crate::nat::rule::NatRule;
 use crate::peers::Peers;
-use crate::plan::Plan;
+use crate::plan::ObjectPlan;
 use crate::rule::id::RuleId;
 use crate::source::{PlanError, Source};
 
@@ -24,8 +24,8 @@ const KINDS: [Kind; 8] = [
 ];
 
 /// Plans the deletion of the labels, the protection and the own rules of a host.
-pub fn plan(source: &dyn Source, host: &str) -> Result<Plan, PlanError> {
-    let mut plan = Plan::default();
+pub fn plan(source: &dyn Source, host: &str) -> Result<ObjectPlan, PlanError> {
+    let mut plan = ObjectPlan::default();
 
     for kind in KINDS {
         for object in source.list(kind, "")?.iter().filter(|object| belongs_to(object, host)) {

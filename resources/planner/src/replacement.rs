@@ -3,7 +3,7 @@
 use appliance_resources::Message;
 use appliance_resources::command::{CommandSpec, NatSpec, ReplacedSpec, RuleSpec};
 
-use crate::plan::Plan;
+use crate::plan::ObjectPlan;
 use crate::source::PlanError;
 
 /// The command that removes the rule which `spec` replaces.
@@ -33,7 +33,7 @@ pub(crate) fn removal(spec: &CommandSpec, replaced: &ReplacedSpec) -> Result<Com
 }
 
 /// Joins two plans for the same state. An object that both have stays as the new rule needs it.
-pub(crate) fn plan(mut removal: Plan, mut added: Plan) -> Result<Plan, PlanError> {
+pub(crate) fn plan(mut removal: ObjectPlan, mut added: ObjectPlan) -> Result<ObjectPlan, PlanError> {
     if !removal.is_change() {
         let message = Message::from("nothing was changed, because the rule in --instead-of does not exist; ")
             .mention("status")

@@ -17,7 +17,7 @@ use appliance_resources::{AnyResource, HostEndpoint, Kind, Message, ResourceKey}
 
 use crate::as_command;
 use crate::facts::{Facts, Past};
-use crate::plan::{Plan, StatedRule, Step, manifest};
+use crate::plan::{ObjectPlan, StatedRule, Step, manifest};
 use crate::rule::id::RuleId;
 use crate::source::{PlanError, Source, as_configuration, as_endpoint};
 use crate::text::{NAMED_MAX, first_names};
@@ -85,11 +85,11 @@ impl Rollback {
     }
 
     /// Plans the changes.
-    pub fn plan(&self, source: &dyn Source, facts: &Facts) -> Result<Plan, PlanError> {
+    pub fn plan(&self, source: &dyn Source, facts: &Facts) -> Result<ObjectPlan, PlanError> {
         let stored = self.read(source, &facts.past)?;
         let mut states = self.states(&stored, &facts.past)?;
 
-        let mut plan = Plan::default();
+        let mut plan = ObjectPlan::default();
         let later = self.keep_later_hosts(source, &mut states, &mut plan)?;
         self.keep_needed(source, &mut states, &mut plan);
         let configurations = with_ssh_ports(&later, &states);
@@ -174,7 +174,7 @@ impl Rollback {
     }
 
     /// An undo restores whole objects.
-    fn warn_of_later_changes(&self, plan: &mut Plan) {
+    fn warn_of_later_changes(&self, plan: &mut ObjectPlan) {
         let Some(undone) = self.undone() else { return };
         let name = |step: &Step| step.earlier.as_ref().map_or_else(|| step.key.to_string(), as_command::name);
         let later: BTreeSet<String> = plan.changes().filter(|step| step.version > undone).map(name).collect();
@@ -194,7 +194,7 @@ impl Rollback {
         &self,
         source: &dyn Source,
         states: &mut States<'a>,
-        plan: &mut Plan,
+        plan: &mut ObjectPlan,
     ) -> Result<Vec<&'a HostEndpoint>, PlanError> {
         let mut later = Vec::new();
         if !matches!(self.scope, Scope::All) {
@@ -220,7 +220,7 @@ impl Rollback {
     }
 
     /// Keeps the built-in objects, and those that commands share. The objects of the open trial count as their users too.
-    fn keep_needed(&self, source: &dyn Source, states: &mut States<'_>, plan: &mut Plan) {
+    fn keep_needed(&self, source: &dyn Source, states: &mut States<'_>, plan: &mut ObjectPlan) {
         let tried = || source.on_trial().values().flatten();
         let mut needed: Vec<ResourceKey> =
             states.now.keys().filter(|key| is_built_in(key)).cloned().collect();
@@ -252,7 +252,7 @@ impl Rollback {
         }
     }
 
-    fn add_changes(&self, States { now, after, .. }: &States<'_>, plan: &mut Plan) {
+    fn add_changes(&self, States { now, after, .. }: &States<'_>, plan: &mut ObjectPlan) {
         let mut used = BTreeSet::new();
         for (key, object) in in_order(after) {
             let stored = now.get(key).copied();
@@ -301,7 +301,7 @@ pub fn reason(revision: u64, is_undo: bool) -> String {
 }
 
 /// A login during a trial does not show that a host is more open.
-fn warn_of_opening(now: &AnyResource, restored: &AnyResource, plan: &mut Plan) {
+fn warn_of_opening(now: &AnyResource, restored: &AnyResource, plan: &mut ObjectPlan) {
     let is_observed = |object| as_endpoint(object).is_some_and(HostEndpoint::is_observed);
     if is_observed(restored) && !is_observed(now) {
         plan.warn(

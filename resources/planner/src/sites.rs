@@ -9,7 +9,7 @@ use appliance_resources::host::sites::{SITES, SITES_OF, Visibility};
 use appliance_resources::protection::short_hash;
 use appliance_resources::{AnyResource, GlobalNetworkSet, GlobalNetworkSetSpec, Kind, ResourceKey, Selector};
 
-use crate::plan::{Plan, metadata};
+use crate::plan::{ObjectPlan, metadata};
 use crate::source::{PlanError, Source, as_endpoint, in_force};
 use crate::text::{NAMED_MAX, first_names, slug};
 
@@ -31,7 +31,7 @@ impl SiteSet {
         format!("{SITES} == '{}'", self.name())
     }
 
-    pub(crate) fn plan(&self, source: &dyn Source, plan: &mut Plan) -> Result<(), PlanError> {
+    pub(crate) fn plan(&self, source: &dyn Source, plan: &mut ObjectPlan) -> Result<(), PlanError> {
         let key = ResourceKey::global(Kind::GlobalNetworkSet, self.name());
         if plan.decides(&key) {
             return Ok(());
@@ -45,7 +45,7 @@ impl SiteSet {
         Ok(())
     }
 
-    fn explain(&self, hosts: &BTreeMap<String, Visibility>, plan: &mut Plan) {
+    fn explain(&self, hosts: &BTreeMap<String, Visibility>, plan: &mut ObjectPlan) {
         let (target, mut now) = (&self.target, first_names(addresses(hosts).nets, NAMED_MAX));
         if now.is_empty() {
             now = "no address".to_owned();
@@ -94,7 +94,7 @@ pub(crate) fn warn_of_nat(
     source: &dyn Source,
     named: &BTreeSet<&String>,
     enforcing: &BTreeSet<&String>,
-    plan: &mut Plan,
+    plan: &mut ObjectPlan,
 ) -> Result<(), PlanError> {
     let (mut translated, mut relayed) = (Vec::new(), Vec::new());
     for host in named {

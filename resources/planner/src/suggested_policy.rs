@@ -14,7 +14,7 @@ use appliance_resources::{
 use crate::as_command;
 use crate::facts::Facts;
 use crate::peers::{Peers, Resolved};
-use crate::plan::Plan;
+use crate::plan::ObjectPlan;
 use crate::request::{Defaults, Request};
 use crate::source::{PlanError, Source, as_endpoint};
 
@@ -22,7 +22,7 @@ use crate::source::{PlanError, Source, as_endpoint};
 #[derive(Debug)]
 pub struct Enforcement {
     /// The objects for one trial.
-    pub plan: Plan,
+    pub plan: ObjectPlan,
     /// What the plan stores as a policy. `None` if commands express all rules.
     pub rest: Option<GlobalNetworkPolicy>,
 }
@@ -45,14 +45,14 @@ impl Enforcement {
         let endpoints = selected_endpoints(source, &suggested.spec)?;
 
         let writer = RuleWriter { source, hosts, now };
-        let mut plan = Plan::default();
+        let mut plan = ObjectPlan::default();
         let mut rest = suggested.clone();
         rest.spec.ingress = writer.write_all(&suggested.spec.ingress, PolicyType::Ingress, &mut plan)?;
         rest.spec.egress = writer.write_all(&suggested.spec.egress, PolicyType::Egress, &mut plan)?;
 
         // The trial also needs room for the endpoints and the policy.
         if plan.is_change() && plan.changes().count() + endpoints.len() >= OBJECTS_MAX {
-            plan = Plan::default();
+            plan = ObjectPlan::default();
             rest = suggested.clone();
             let message = format!(
                 "a trial has room for only {OBJECTS_MAX} objects, so these rules become one policy, which `export` and `sync` do not \
@@ -83,7 +83,7 @@ impl RuleWriter<'_> {
         &self,
         rules: &[Rule],
         direction: PolicyType,
-        plan: &mut Plan,
+        plan: &mut ObjectPlan,
     ) -> Result<Vec<Rule>, PlanError> {
         let mut rest = Vec::new();
         for rule in rules {
@@ -96,7 +96,7 @@ impl RuleWriter<'_> {
     }
 
     /// `None` if `allow` cannot name the rule, refuses it, or would admit other peers.
-    fn write(&self, rule: &Rule, direction: PolicyType) -> Result<Option<Plan>, PlanError> {
+    fn write(&self, rule: &Rule, direction: PolicyType) -> Result<Option<ObjectPlan>, PlanError> {
         let Some(allow) = as_command::of_rule(rule, direction, self.hosts) else { return Ok(None) };
         let spec = CommandSpec { allow: Some(allow), ..CommandSpec::default() };
         let Ok(Request::Rules(rules)) = Request::parse(&spec, Defaults { host: None, now: self.now }) else {
@@ -104,7 +104,7 @@ impl RuleWriter<'_> {
         };
 
         let other = if direction == PolicyType::Egress { &rule.destination } else { &rule.source };
-        let mut plan = Plan::default();
+        let mut plan = ObjectPlan::default();
         match rules.write(self.source, &mut plan, &[], &Facts { is_trial: true, ..Facts::at(self.now) }) {
             Ok(ends) => Ok(names_keep_their_meaning(other, &ends.other).then_some(plan)),
             Err(PlanError::Refused(_) | PlanError::Unsafe(_)) => Ok(None),
@@ -138,7 +138,7 @@ fn replace_earlier(
     source: &dyn Source,
     policy: &GlobalNetworkPolicy,
     is_needed: bool,
-    plan: &mut Plan,
+    plan: &mut ObjectPlan,
 ) -> Result<(), PlanError> {
     let wanted = AnyResource::from(policy.clone());
     let key = wanted.key();

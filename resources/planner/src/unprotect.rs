@@ -6,12 +6,12 @@ use appliance_resources::command::WarningReason;
 use appliance_resources::command_result::{ResultAction, ResultLine};
 use appliance_resources::{AnyResource, HostEndpoint, Kind, Message, ResourceKey, protection};
 
-use crate::plan::Plan;
+use crate::plan::ObjectPlan;
 use crate::source::{PlanError, Source, as_configuration, as_endpoint};
 use crate::text::command;
 
-pub(crate) fn plan(hosts: &BTreeSet<String>, source: &dyn Source) -> Result<Plan, PlanError> {
-    let mut plan = Plan::default();
+pub(crate) fn plan(hosts: &BTreeSet<String>, source: &dyn Source) -> Result<ObjectPlan, PlanError> {
+    let mut plan = ObjectPlan::default();
     for host in hosts {
         plan_host(host, source, &mut plan)?;
     }
@@ -43,7 +43,7 @@ pub(crate) fn plan(hosts: &BTreeSet<String>, source: &dyn Source) -> Result<Plan
     Ok(plan)
 }
 
-fn plan_host(host: &str, source: &dyn Source, plan: &mut Plan) -> Result<(), PlanError> {
+fn plan_host(host: &str, source: &dyn Source, plan: &mut ObjectPlan) -> Result<(), PlanError> {
     let key = protection::endpoint_key(host);
     let (stored, node) = (source.get(&key)?, source.get(&ResourceKey::global(Kind::Node, host))?);
     let Some(endpoint) =
@@ -82,7 +82,7 @@ fn plan_host(host: &str, source: &dyn Source, plan: &mut Plan) -> Result<(), Pla
 }
 
 /// The next protection takes the labels of the Node, which an operator cannot write.
-fn warn_of_lost_labels(endpoint: &HostEndpoint, node: &AnyResource, plan: &mut Plan) {
+fn warn_of_lost_labels(endpoint: &HostEndpoint, node: &AnyResource, plan: &mut ObjectPlan) {
     for (key, value) in &endpoint.metadata.labels {
         if protection::check_label(key, value).is_ok() && node.meta().labels.get(key) != Some(value) {
             let message = format!(

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::members::Switch;
 use crate::queries::login_check::LoginCheck;
-use crate::queries::plan::AccessPlan;
+use crate::queries::plan::Plan;
 
 /// The request of `POST /cluster/plans`, which changes nothing.
 #[derive(Serialize, Deserialize)]
@@ -58,7 +58,7 @@ pub enum AdminChange {
 #[serde(rename_all = "camelCase")]
 pub struct AdminPlan {
     /// What opens and closes, and for whom.
-    pub plan: AccessPlan,
+    pub plan: Plan,
     /// Whether the operator can still log in.
     pub logins: LoginCheck,
     /// What the plan does not show, such as the hosts whose rules are not known.

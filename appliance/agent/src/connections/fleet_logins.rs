@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use appliance_analysis::tracer::{Delivery, Peer, Question, Tracer};
+use appliance_analysis::tracer::{Delivery, Peer, PreparedPolicy, Question};
 use appliance_protocol::queries::login_check::Login;
 use appliance_resources::Message;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
@@ -27,8 +27,8 @@ const DISCARD_PORT: u16 = 9;
 /// The cluster before and after a change.
 pub(super) struct Fleet<'a> {
     this_host: &'a str,
-    before: &'a Tracer,
-    after: &'a Tracer,
+    before: &'a PreparedPolicy,
+    after: &'a PreparedPolicy,
     may_continue: &'a dyn Fn() -> bool,
     ways: Ways<'a>,
     members: BTreeMap<&'a str, Vec<IpAddr>>,
@@ -62,8 +62,8 @@ enum ThisHost {
 impl<'a> Fleet<'a> {
     pub(super) fn new(
         this_host: &'a str,
-        before: &'a Tracer,
-        after: &'a Tracer,
+        before: &'a PreparedPolicy,
+        after: &'a PreparedPolicy,
         may_continue: &'a dyn Fn() -> bool,
     ) -> Fleet<'a> {
         let members = before.member_addresses().collect();
@@ -240,7 +240,7 @@ impl<'a> Fleet<'a> {
     /// Where the packets to each destination of a way end.
     fn attempts(
         &self,
-        cluster: &'a Tracer,
+        cluster: &'a PreparedPolicy,
         client: &Client,
         server: &Server<'_>,
         way: &Way<'_>,
@@ -316,8 +316,9 @@ impl Loss<'_> {
 }
 
 /// The ports that `protect` has found, before the change or else with it.
-fn ssh_ports(before: &Tracer, after: &Tracer, host: &str) -> BTreeSet<u16> {
-    let stored = |cluster: &Tracer| Some(cluster.ssh_of(host).ports).filter(|ports| !ports.is_empty());
+fn ssh_ports(before: &PreparedPolicy, after: &PreparedPolicy, host: &str) -> BTreeSet<u16> {
+    let stored =
+        |cluster: &PreparedPolicy| Some(cluster.ssh_of(host).ports).filter(|ports| !ports.is_empty());
     stored(before).or_else(|| stored(after)).unwrap_or_else(|| [SSH_PORT].into())
 }
 

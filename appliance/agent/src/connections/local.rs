@@ -98,7 +98,7 @@ impl LocalConnections {
             let always_open = self.always_open.borrow().clone();
             let protected = protected_interfaces(&self.report.borrow(), &change.changes);
             denied::search(
-                &change.states(&stored.tracer),
+                &change.states(&stored.policy),
                 Host { name: self.node_name, always_open, protected, ..Host::default() },
                 &self.dns,
                 &search,

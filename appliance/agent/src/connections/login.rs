@@ -11,7 +11,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use appliance_analysis::evaluator::{Changes, Evaluator, Reason};
-use appliance_analysis::tracer::{Peer, Tracer};
+use appliance_analysis::tracer::{Peer, PreparedPolicy};
 use appliance_dataplane::dns::Names;
 use appliance_host::interfaces::Interfaces;
 use appliance_protocol::queries::login_check::{Login, LoginCheck, Risk};
@@ -44,7 +44,7 @@ pub struct LoginHost {
 
 /// The policy before or after the change.
 struct Policy<'a> {
-    cluster: &'a Tracer,
+    cluster: &'a PreparedPolicy,
     host: Evaluator,
     /// The network of this host, with the NAT of the policy.
     network: Cow<'a, HostNetwork>,
@@ -63,7 +63,7 @@ impl LoginHost {
     /// What a change closes of the operator's access.
     pub fn check(
         &self,
-        stored: &Arc<Tracer>,
+        stored: &Arc<PreparedPolicy>,
         mut change: ExpandedChange,
         access: &Access,
         may_continue: &dyn Fn() -> bool,
@@ -101,7 +101,7 @@ impl LoginHost {
 
     fn closed_by(
         &self,
-        stored: &Arc<Tracer>,
+        stored: &Arc<PreparedPolicy>,
         change: &ExpandedChange,
         access: &Access,
         may_continue: &dyn Fn() -> bool,
@@ -190,7 +190,7 @@ impl LoginHost {
         if self.owner(server.ip()).is_some() { Some(&self.name) } else { fleet.owner(server.ip()) }
     }
 
-    fn checked_addresses(&self, stored: &Tracer, access: &Access) -> BTreeSet<IpAddr> {
+    fn checked_addresses(&self, stored: &PreparedPolicy, access: &Access) -> BTreeSet<IpAddr> {
         let mut addresses = BTreeSet::new();
         for login in self.logins(access) {
             addresses.extend([client_of(&login), login.to.ip()]);
@@ -230,7 +230,7 @@ impl LoginHost {
     /// Prepares a policy for packets on these paths. `protected` has the endpoints that the kernel knows.
     fn policy<'a>(
         &'a self,
-        cluster: &'a Tracer,
+        cluster: &'a PreparedPolicy,
         mut protected: BTreeMap<String, String>,
         paths: &[Path],
     ) -> Policy<'a> {

@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 
 use appliance_analysis::evaluator::{ConnectionEvaluation, Reason};
-use appliance_analysis::tracer::Tracer;
+use appliance_analysis::tracer::PreparedPolicy;
 use appliance_planner::as_command;
 use appliance_resources::{Message, ResourceKey};
 
 /// Why a host denies a connection.
-pub(super) fn of_denial(cluster: &Tracer, connection: &ConnectionEvaluation<'_>) -> Message {
+pub(super) fn of_denial(cluster: &PreparedPolicy, connection: &ConnectionEvaluation<'_>) -> Message {
     let stage = connection.reply.as_ref().unwrap_or(&connection.request).decided_by();
 
     let (object, text) = match stage.map(|stage| (stage.reason, stage.steps.last())) {
@@ -31,7 +31,7 @@ pub(super) fn of_nat(translated_to: Option<SocketAddr>) -> Message {
 }
 
 /// The command that has written a policy, or else its kind and name.
-fn name_of(cluster: &Tracer, key: &ResourceKey) -> String {
+fn name_of(cluster: &PreparedPolicy, key: &ResourceKey) -> String {
     match cluster.object(key).and_then(as_command::of_policy) {
         Some(command) => format!("`{command}`"),
         None => key.to_string(),

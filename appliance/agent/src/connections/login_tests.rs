@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use appliance_analysis::evaluator::Changes;
-use appliance_analysis::tracer::{Member, Tracer};
+use appliance_analysis::tracer::{Member, PreparedPolicy};
 use appliance_dataplane::dns::Names;
 use appliance_host::interfaces::Interface;
 use appliance_protocol::queries::login_check::{Login, LoginCheck, Risk};
@@ -56,7 +56,7 @@ fn policy(action: &str) -> AnyResource {
 }
 
 fn check(stored: Vec<AnyResource>, written: AnyResource, access: &Access) -> LoginCheck {
-    let stored = Tracer::new(stored, &ReportedAddresses::default(), Vec::new());
+    let stored = PreparedPolicy::new(stored, &ReportedAddresses::default(), Vec::new());
     let changes = Changes::from([(written.key(), Some(written))]);
     host().check(&Arc::new(stored), ExpandedChange { changes, ..ExpandedChange::default() }, access, &|| true)
 }
@@ -209,8 +209,11 @@ impl Cluster {
             (name.to_owned(), Interface { addresses: [net.addr()].into(), ..Interface::default() })
         });
         let host = LoginHost { name: "web".to_owned(), interfaces: interfaces.collect(), network, ..host() };
-        let stored =
-            Tracer::new(stored, &ReportedAddresses::default(), vec![self.web.clone(), self.db.clone()]);
+        let stored = PreparedPolicy::new(
+            stored,
+            &ReportedAddresses::default(),
+            vec![self.web.clone(), self.db.clone()],
+        );
         host.check(&Arc::new(stored), change, &self.access, &|| self.has_time)
     }
 

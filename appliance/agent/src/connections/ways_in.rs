@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use appliance_analysis::tracer::{Peer, Tracer};
+use appliance_analysis::tracer::{Peer, PreparedPolicy};
 use appliance_resources::address::Family;
 use appliance_resources::host::sites::Visibility;
 use appliance_resources::is_visible_to_others;
@@ -67,7 +67,7 @@ pub(super) enum Rank {
 
 /// The networks of the cluster before a change.
 pub(super) struct Ways<'a> {
-    cluster: &'a Tracer,
+    cluster: &'a PreparedPolicy,
     gateways: Vec<Gateway<'a>>,
 }
 
@@ -86,7 +86,7 @@ impl Client {
 }
 
 impl<'a> Ways<'a> {
-    pub(super) fn new(cluster: &'a Tracer) -> Ways<'a> {
+    pub(super) fn new(cluster: &'a PreparedPolicy) -> Ways<'a> {
         let gateways = cluster.gateways().map(|(host, network)| Gateway {
             host,
             network,

@@ -112,7 +112,7 @@ pub struct EnforcerContext<'a> {
     pub removed: bool,
     pub reports: &'a NodeReports,
     pub alarms: &'a Alarms,
-    pub tracer: &'a LocalTracer,
+    pub policy: &'a LocalTracer,
     /// Receives the addresses of DNS names.
     pub dns: Names,
     /// The errors of the saves for the next boot.
@@ -386,7 +386,7 @@ fn start_tasks(
     drop_queries: watch::Receiver<()>,
 ) -> Enforcement {
     let (inputs, incoming) = mpsc::channel(INPUTS_MAX);
-    context.tracer.connect(&inputs);
+    context.policy.connect(&inputs);
     let shutdown = CancellationToken::new();
     let traffic = context.settings.traffic;
     let options = Options {

@@ -5,12 +5,12 @@ use std::io::{self, BufRead, Write};
 use std::sync::Arc;
 
 use appliance_analysis::openings::{Opening, PolicyOfHost, narrows_ssh, openings};
-use appliance_analysis::tracer::Tracer;
+use appliance_analysis::tracer::PreparedPolicy;
 use appliance_cluster::host;
 use appliance_cluster::records::{ADDRESSES, MEMBERS, NETWORKS};
 use appliance_dataplane::Update;
 use appliance_registry::bans::{self, Bans};
-use appliance_registry::policy_cache::prepared::Prepared;
+use appliance_registry::policy_cache::prepared::CachedPolicy;
 use appliance_registry::stored;
 use appliance_resources::KeptProtection;
 use appliance_resources::blocks::ban::Ban;
@@ -136,13 +136,13 @@ impl PolicyCopy {
     }
 
     /// The call blocks.
-    pub fn prepare(&self, now: Time) -> Arc<Tracer> {
-        Prepared::new(Revision::ZERO, self.records.clone(), &Prepared::default(), now).tracer
+    pub fn prepare(&self, now: Time) -> Arc<PreparedPolicy> {
+        CachedPolicy::new(Revision::ZERO, self.records.clone(), &CachedPolicy::default(), now).policy
     }
 
-    /// `tracer` is this policy, perhaps with further changes.
-    pub fn of_host<'a>(&'a self, tracer: &'a Tracer) -> PolicyOfHost<'a> {
-        PolicyOfHost { tracer, bans: &self.bans, node: &self.node }
+    /// `policy` is this policy, perhaps with further changes.
+    pub fn of_host<'a>(&'a self, policy: &'a PreparedPolicy) -> PolicyOfHost<'a> {
+        PolicyOfHost { prepared: policy, bans: &self.bans, node: &self.node }
     }
 
     /// What would happen to this host if it enforced `next` instead. The call blocks.

@@ -74,7 +74,7 @@ impl Question {
 pub async fn run(
     mut questions: mpsc::Receiver<NodeQuestion>,
     connections: LocalConnections,
-    tracer: LocalTracer,
+    policy: LocalTracer,
     traffic: Traffic,
     files: GuardFiles,
 ) {
@@ -83,7 +83,7 @@ pub async fn run(
         match serde_json::from_slice(&content) {
             Ok(Question::Ping) => answer(Vec::new()),
             Ok(Question::Connections(search)) => connections.answer(search, answer),
-            Ok(Question::LiveTrace(request)) => tracer.answer(request, answer),
+            Ok(Question::LiveTrace(request)) => policy.answer(request, answer),
             Ok(Question::Trial(created)) => {
                 let why = in_force::why_not_tried(&report.borrow(), created);
                 answer(serde_json::to_vec(&why).unwrap_or_default());

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use appliance_analysis::evaluator::{Changes, Evaluation, Evaluator, Host, KernelForwarding};
-use appliance_analysis::tracer::Tracer;
+use appliance_analysis::tracer::PreparedPolicy;
 use appliance_analysis::traffic::{Decision, Direction, Flow, Key as FlowKey, Outcome, StopCause};
 use appliance_dataplane::connections::Connection;
 use appliance_dataplane::traffic::{RuleNames, Sample, rule_id};
 use appliance_registry::policy_cache::changes;
 use appliance_registry::policy_cache::host_policy::{HostPolicy, HostScope};
-use appliance_registry::policy_cache::prepared::{self, Prepared};
+use appliance_registry::policy_cache::prepared::{self, CachedPolicy};
 use appliance_resources::host::drop_problem::{DropProblem, NamedConnections};
 use appliance_resources::host::state::Gap;
 use appliance_resources::network::HostNetwork;
@@ -73,7 +73,7 @@ pub(super) struct Decider {
     /// `None` after a change of the policy or of the network.
     predicted: Option<Vec<DropProblem>>,
     /// It outlives the evaluators, so that the registry decodes only the changes for the next revision.
-    prepared: Arc<Prepared>,
+    prepared: Arc<CachedPolicy>,
     used: Instant,
 }
 
@@ -140,7 +140,7 @@ impl Decider {
     /// Continues with the policy that the kernel has now.
     pub(super) fn follow(&mut self, names: &RuleNames) {
         let has_expired = self.evaluators.is_some()
-            && !self.prepared.tracer.is_at(prepared::now(self.local.registry.reader()));
+            && !self.prepared.policy.is_at(prepared::now(self.local.registry.reader()));
         if self.is_behind() || has_expired {
             let report = self.local.report.borrow();
             (self.in_force, self.evaluators) = (InForce::of(&report), None);
@@ -265,7 +265,7 @@ impl Decider {
 
         // The policy is not kept: most hosts need all of it only for this answer.
         let stored = self.local.registry.temporary_policy().map_err(|error| error.to_string())?;
-        Ok(ChangedHost::new(&change.states(&stored.tracer), self.host(&change.changes), &self.paths.network))
+        Ok(ChangedHost::new(&change.states(&stored.policy), self.host(&change.changes), &self.paths.network))
     }
 
     /// The packets are translated by the DNAT rules of `network`.
@@ -379,7 +379,7 @@ impl Decider {
         if self.predicted.is_none() {
             let network = Arc::clone(&self.paths.network);
             self.predicted =
-                self.with_policy(|tracer, host, _| tracer.predicted_problems(&host.name, &network)).ok();
+                self.with_policy(|policy, host, _| policy.predicted_problems(&host.name, &network)).ok();
         }
         self.predicted.as_deref()
     }
@@ -391,15 +391,18 @@ impl Decider {
         }
 
         let has_preview = self.has_preview;
-        let loaded = self.with_policy(|tracer, host, staged| Evaluators {
-            preview: has_preview.then(|| tracer.as_if_enforced(staged).evaluator_for(host.clone())),
-            enforced: tracer.evaluator_for(host),
+        let loaded = self.with_policy(|policy, host, staged| Evaluators {
+            preview: has_preview.then(|| policy.as_if_enforced(staged).evaluator_for(host.clone())),
+            enforced: policy.evaluator_for(host),
         });
         self.evaluators = loaded.inspect_err(|error| tracing::debug!("cannot read the policy: {error}")).ok();
     }
 
     /// Calls `work` with the policy in the kernel, this host, and the staged policies.
-    fn with_policy<T>(&mut self, work: impl FnOnce(&Tracer, Host, &[AnyResource]) -> T) -> Result<T, String> {
+    fn with_policy<T>(
+        &mut self,
+        work: impl FnOnce(&PreparedPolicy, Host, &[AnyResource]) -> T,
+    ) -> Result<T, String> {
         self.used = Instant::now();
         let HostPolicy { prepared, staged } =
             self.local.registry.host_policy(self.scope()).map_err(|error| error.to_string())?;
@@ -410,15 +413,15 @@ impl Decider {
         };
         changes.extend(self.local.registry.local_rules().changes());
         let host = self.host(&changes);
-        let tried = (!changes.is_empty()).then(|| self.prepared.tracer.with_changes(changes));
-        let tracer = tried.as_ref().unwrap_or(&self.prepared.tracer);
-        Ok(work(tracer, host, &staged))
+        let tried = (!changes.is_empty()).then(|| self.prepared.policy.with_changes(changes));
+        let policy = tried.as_ref().unwrap_or(&self.prepared.policy);
+        Ok(work(policy, host, &staged))
     }
 
     /// The addresses of all members, also those at their other networks.
     pub(super) fn member_addresses(&mut self) -> Result<BTreeSet<IpAddr>, String> {
-        self.with_policy(|tracer, _, _| {
-            tracer.member_addresses().flat_map(|(_, addresses)| addresses).collect()
+        self.with_policy(|policy, _, _| {
+            policy.member_addresses().flat_map(|(_, addresses)| addresses).collect()
         })
     }
 

@@ -37,7 +37,7 @@ const BATCH_MAX: usize = 128;
 const REVOKED_GENERATION: u32 = u32::MAX / 2;
 
 /// What to build.
-pub(crate) struct Plan<'a> {
+pub(crate) struct RecoveryPlan<'a> {
     pub(crate) data_dir: &'a Path,
     /// The only member.
     pub(crate) identity: &'a NodeIdentity,
@@ -55,7 +55,7 @@ pub(crate) struct Plan<'a> {
     pub(crate) kept: Option<&'a KeptMembers>,
 }
 
-impl Plan<'_> {
+impl RecoveryPlan<'_> {
     /// Builds the new data in `staging`, and puts it in place.
     pub(crate) fn run(&self, snapshot: &Path, staging: Staging) -> Result<Restored, OperatorError> {
         let now = OffsetDateTime::now_utc();
@@ -296,7 +296,7 @@ mod tests {
         fs::create_dir(&new).expect("made");
         let identity =
             NodeIdentity::founder("c0ffee".repeat(6)[..32].to_owned(), MemberId(9), "n1".to_owned());
-        let plan = Plan {
+        let plan = RecoveryPlan {
             predecessor: None,
             data_dir: &new,
             identity: &identity,

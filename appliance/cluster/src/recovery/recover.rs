@@ -18,7 +18,7 @@ use crate::data_dir::files::{self, FileError};
 use crate::data_dir::layout;
 use crate::data_dir::node_identity::{self, NodeIdentity};
 use crate::recovery::OperatorError;
-use crate::recovery::new_cluster::Plan;
+use crate::recovery::new_cluster::RecoveryPlan;
 use crate::recovery::quorum_probe;
 use crate::recovery::staging::{self, Staging};
 
@@ -103,7 +103,7 @@ fn recover(data_dir: &Path) -> Result<(), OperatorError> {
     let snapshot = staging.path().join(FULL_SNAPSHOT);
     let replayed = replay_log(data_dir, staging.path(), &old, &snapshot)?;
     let identity = old.clone().into_recovered();
-    let plan = Plan {
+    let plan = RecoveryPlan {
         data_dir,
         identity: &identity,
         predecessor: Some(old.member_id),

@@ -19,7 +19,7 @@ use crate::host;
 use crate::records::MemberId;
 use crate::recovery::OperatorError;
 use crate::recovery::kept_members::{KeepMembers, KeptMembers};
-use crate::recovery::new_cluster::{Plan, check_node_exists};
+use crate::recovery::new_cluster::{RecoveryPlan, check_node_exists};
 use crate::recovery::snapshot_ca::SEAL_KEY;
 use crate::recovery::snapshot_file;
 use crate::recovery::staging::{self, Staging};
@@ -103,7 +103,7 @@ pub fn restore(options: &Options) -> Result<Restored, OperatorError> {
         None => NodeIdentity::founder(node_identity::new_cluster_id(), MemberId::random(), node_name),
     };
     let identity = identity.with_recovered_from(kept.as_ref().map(|kept| kept.cluster.clone()));
-    let plan = Plan {
+    let plan = RecoveryPlan {
         data_dir,
         identity: &identity,
         predecessor,

@@ -17,7 +17,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;
 
 use super::host_policy::{HostPolicy, HostScope};
-use super::prepared::{Prepared, now};
+use super::prepared::{CachedPolicy, now};
 use crate::bans::Bans;
 use crate::error::ApiError;
 use crate::history::History;
@@ -43,18 +43,18 @@ pub(crate) struct PolicyCache {
 /// The copies from which a new one can start.
 #[derive(Default)]
 struct Copies {
-    complete: Weak<Prepared>,
-    of_host: Weak<Prepared>,
+    complete: Weak<CachedPolicy>,
+    of_host: Weak<CachedPolicy>,
 }
 
 struct Kept {
-    prepared: Arc<Prepared>,
+    prepared: Arc<CachedPolicy>,
     until: Instant,
 }
 
 impl PolicyCache {
     /// The policy at the current revision of this member.
-    pub(crate) async fn current(&self, reader: &Reader) -> Result<Arc<Prepared>, ApiError> {
+    pub(crate) async fn current(&self, reader: &Reader) -> Result<Arc<CachedPolicy>, ApiError> {
         let (kept, cache, reader) = (self.kept.clone().lock_owned().await, self.clone(), reader.clone());
         // All clients share this work. If it ended with one of them, the next one would begin it again beside the old thread.
         tokio::spawn(async move { cache.update(kept, &reader).await }).await.map_err(Status::internal)?
@@ -64,12 +64,12 @@ impl PolicyCache {
         &self,
         mut kept: OwnedMutexGuard<Option<Kept>>,
         reader: &Reader,
-    ) -> Result<Arc<Prepared>, ApiError> {
+    ) -> Result<Arc<CachedPolicy>, ApiError> {
         let prepared = match kept.as_ref().map(|kept| kept.prepared.clone()) {
             Some(prepared)
                 if prepared.revision == reader.revision()
                     && !prepared.is_before_restore(reader)
-                    && prepared.tracer.is_at(now(reader)) =>
+                    && prepared.policy.is_at(now(reader)) =>
             {
                 prepared
             }
@@ -90,9 +90,9 @@ impl PolicyCache {
     }
 
     /// The complete policy at the current revision, which the cache does not keep. The call blocks.
-    pub(crate) fn temporary(&self, reader: &Reader) -> Result<Prepared, Fatal> {
+    pub(crate) fn temporary(&self, reader: &Reader) -> Result<CachedPolicy, Fatal> {
         let base = self.copies().largest();
-        Prepared::read(reader, &self.bans, &base)
+        CachedPolicy::read(reader, &self.bans, &base)
     }
 
     /// The policy of this host. The call blocks.
@@ -123,7 +123,7 @@ impl PolicyCache {
                 && let Ok(prepared) = self.current(&reader).await
             {
                 // After an error, the next write does the same, and reports it.
-                let _ = tokio::task::spawn_blocking(move || prepared.tracer.prepare_rules()).await;
+                let _ = tokio::task::spawn_blocking(move || prepared.policy.prepare_rules()).await;
             }
             tokio::time::sleep(PREPARE_INTERVAL).await;
         }
@@ -131,12 +131,12 @@ impl PolicyCache {
 }
 
 impl Copies {
-    fn largest(&self) -> Arc<Prepared> {
+    fn largest(&self) -> Arc<CachedPolicy> {
         self.complete.upgrade().or_else(|| self.of_host.upgrade()).unwrap_or_default()
     }
 
     /// At the same revision this is the complete copy, so that an object which both have decoded is shared again.
-    fn newest(&self) -> Arc<Prepared> {
+    fn newest(&self) -> Arc<CachedPolicy> {
         let largest = self.largest();
         match self.of_host.upgrade() {
             Some(of_host) if of_host.revision > largest.revision => of_host,
@@ -146,7 +146,7 @@ impl Copies {
 }
 
 /// Drops a policy. If this frees its memory, which takes some milliseconds, another thread does it, so that no client waits.
-pub fn release(prepared: Arc<Prepared>) {
+pub fn release(prepared: Arc<CachedPolicy>) {
     if let Some(last) = Arc::into_inner(prepared) {
         tokio::task::spawn_blocking(move || drop(last));
     }
@@ -158,7 +158,7 @@ async fn release_when_idle(cache: Weak<Mutex<Option<Kept>>>) {
         tokio::time::sleep_until(until).await;
         let Some(cache) = cache.upgrade() else { return };
         let mut kept = cache.lock().await;
-        kept.take_if(|kept| kept.until <= until && policy_tests::count(&kept.prepared.tracer) == 0);
+        kept.take_if(|kept| kept.until <= until && policy_tests::count(&kept.prepared.policy) == 0);
         end = kept.as_ref().map(|kept| if kept.until > until { kept.until } else { until + KEPT });
     }
 }

@@ -1,7 +1,7 @@
 //! Reads a change that is not stored: from the objects in a request, or from the operations of a write.
 
 use appliance_analysis::evaluator::Changes;
-use appliance_planner::plan::{Operation, Plan, Step};
+use appliance_planner::plan::{ObjectPlan, Operation, Step};
 use appliance_resources::{AnyResource, ResourceKey, Status, TrialDeletion, Unknown};
 use appliance_storage::{Op, PastChange, Record};
 use serde_json::Value;
@@ -44,7 +44,7 @@ pub fn of_past(change: &PastChange) -> (Changes, Changes) {
 }
 
 /// The objects that a plan of the planner changes.
-pub fn of_plan(plan: &Plan) -> Changes {
+pub fn of_plan(plan: &ObjectPlan) -> Changes {
     let change = |step: &Step| match &step.operation {
         Operation::Put(object) => (step.key.clone(), Some(object.clone())),
         _ => (step.key.clone(), None),

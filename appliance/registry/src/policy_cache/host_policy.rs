@@ -10,7 +10,7 @@ use appliance_resources::{AnyResource, Kind, ResourceKey};
 use appliance_storage::{Fatal, Key, Reader, Record, Revision};
 use tokio::runtime::Handle;
 
-use super::prepared::{self, Prepared, object_key};
+use super::prepared::{self, CachedPolicy, object_key};
 use crate::bans::records::has_owner;
 use crate::history::History;
 use crate::stored;
@@ -24,7 +24,7 @@ pub struct HostScope {
 
 pub struct HostPolicy {
     /// Later copies share its objects for as long as the caller holds it.
-    pub prepared: Arc<Prepared>,
+    pub prepared: Arc<CachedPolicy>,
     pub staged: Vec<AnyResource>,
 }
 
@@ -34,7 +34,7 @@ impl HostPolicy {
         reader: &Reader,
         history: &History,
         scope: HostScope,
-        base: &Prepared,
+        base: &CachedPolicy,
     ) -> Result<HostPolicy, Fatal> {
         let HostScope { revision, is_excluded } = scope;
         let is_wanted =
@@ -50,7 +50,7 @@ impl HostPolicy {
         records.retain(|record| !stored::is_block(&record.key, &record.value));
         let staged = records.iter().filter_map(decode_staged).collect();
 
-        let mut prepared = Prepared::new(revision, records, base, prepared::now(reader));
+        let mut prepared = CachedPolicy::new(revision, records, base, prepared::now(reader));
         prepared.restores = restores;
         Ok(HostPolicy { prepared: Arc::new(prepared), staged })
     }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use appliance_analysis::evaluator::Changes;
-use appliance_analysis::tracer::{KINDS, Member, Tracer};
+use appliance_analysis::tracer::{KINDS, Member, PreparedPolicy};
 use appliance_cluster::clock;
 use appliance_cluster::records::host_network::NetworkRecord;
 use appliance_cluster::records::{self, ADDRESSES, MEMBERS, MemberRecord, NETWORKS, reported_addresses};
@@ -24,10 +24,10 @@ const HOST_PREFIXES: [&str; 3] = [MEMBERS, ADDRESSES, NETWORKS];
 
 /// The policy and its tests, prepared for many questions. The default is an empty store.
 #[derive(Default)]
-pub struct Prepared {
+pub struct CachedPolicy {
     pub revision: Revision,
     /// Revisions with the same policy share it.
-    pub tracer: Arc<Tracer>,
+    pub policy: Arc<PreparedPolicy>,
     /// The stored objects.
     pub records: Records,
     /// The records of the members, of their addresses and of their networks.
@@ -37,15 +37,15 @@ pub struct Prepared {
     /// Whether this copy has all objects of its revision and no others. The copy of one host does not.
     is_complete: bool,
     /// The last change that was tried, and its result. It often becomes the next revision.
-    last_change: Mutex<Option<(Changes, Arc<Tracer>)>>,
+    last_change: Mutex<Option<(Changes, Arc<PreparedPolicy>)>>,
 }
 
 /// The records of the objects, by key. Copies share the keys.
 pub type Records = BTreeMap<Arc<ResourceKey>, Record>;
 
-impl Prepared {
+impl CachedPolicy {
     /// Reads the current state. Objects that are the same as in an `earlier` state are not prepared again.
-    pub(crate) fn read(reader: &Reader, bans: &Bans, earlier: &Prepared) -> Result<Prepared, Fatal> {
+    pub(crate) fn read(reader: &Reader, bans: &Bans, earlier: &CachedPolicy) -> Result<CachedPolicy, Fatal> {
         if let Some(next) = earlier.with_recent_events(reader) {
             return Ok(next);
         }
@@ -53,7 +53,11 @@ impl Prepared {
         let restores = reader.restores();
         let (revision, records) =
             bans.list_others(reader, &prefixes(), |key| earlier.reusable(key, restores))?;
-        Ok(Prepared { restores, is_complete: true, ..Prepared::new(revision, records, earlier, now(reader)) })
+        Ok(CachedPolicy {
+            restores,
+            is_complete: true,
+            ..CachedPolicy::new(revision, records, earlier, now(reader))
+        })
     }
 
     /// The record that this copy has for a key, unless the store has another count of restores by now.
@@ -70,7 +74,7 @@ impl Prepared {
     }
 
     /// The current state without a list of all objects. `None` if that is not possible, or if the hosts have changed.
-    fn with_recent_events(&self, reader: &Reader) -> Option<Prepared> {
+    fn with_recent_events(&self, reader: &Reader) -> Option<CachedPolicy> {
         let (revision, events) = reader.recent_events(self.revision)?;
         if !self.is_complete
             || self.is_before_restore(reader)
@@ -99,11 +103,11 @@ impl Prepared {
         }
 
         let changes = decode_changes(&Vec::from_iter(latest.iter().map(|(key, record)| (key, *record))));
-        let tracer = at_time(self.tracer_with(changes), now(reader));
+        let policy = at_time(self.policy_with(changes), now(reader));
         let hosts = self.hosts.clone();
-        Some(Prepared {
+        Some(CachedPolicy {
             revision,
-            tracer,
+            policy,
             records,
             hosts,
             restores: self.restores,
@@ -113,7 +117,7 @@ impl Prepared {
     }
 
     /// Prepares the records of a revision. It ignores those that have no effect on packets.
-    pub fn new(revision: Revision, all: Vec<Record>, earlier: &Prepared, now: Time) -> Prepared {
+    pub fn new(revision: Revision, all: Vec<Record>, earlier: &CachedPolicy, now: Time) -> CachedPolicy {
         let mut hosts = Vec::new();
         let mut objects = Vec::new();
         for record in all {
@@ -126,17 +130,17 @@ impl Prepared {
         hosts.sort_by(|one, other| one.key.cmp(&other.key));
         let records = Records::from_iter(objects);
 
-        let tracer = if earlier.hosts != hosts {
+        let policy = if earlier.hosts != hosts {
             let (reported, members) = decode_hosts(&hosts);
             let changes = changes(&earlier.records, &records, Some(Kind::HostEndpoint));
-            Arc::new(earlier.tracer.with_hosts(&reported, members, changes))
+            Arc::new(earlier.policy.with_hosts(&reported, members, changes))
         } else {
-            earlier.tracer_with(changes(&earlier.records, &records, None))
+            earlier.policy_with(changes(&earlier.records, &records, None))
         };
-        let tracer = at_time(tracer, now);
-        Prepared {
+        let policy = at_time(policy, now);
+        CachedPolicy {
             revision,
-            tracer,
+            policy,
             records,
             hosts,
             restores: earlier.restores,
@@ -150,12 +154,12 @@ impl Prepared {
         self: Arc<Self>,
         reader: &Reader,
         addresses: impl IntoIterator<Item = IpAddr>,
-    ) -> Result<Arc<Prepared>, Fatal> {
+    ) -> Result<Arc<CachedPolicy>, Fatal> {
         let bans = bans::records::of_addresses(reader, addresses)?;
         if bans.is_empty() {
             return Ok(self);
         }
-        Ok(Arc::new(Prepared::new(self.revision, [self.list(), bans].concat(), &self, now(reader))))
+        Ok(Arc::new(CachedPolicy::new(self.revision, [self.list(), bans].concat(), &self, now(reader))))
     }
 
     /// All records of this state.
@@ -164,24 +168,24 @@ impl Prepared {
     }
 
     /// The same state with changes that are not stored.
-    pub fn with_changes(&self, changes: Changes) -> Prepared {
+    pub fn with_changes(&self, changes: Changes) -> CachedPolicy {
         let mut records = self.records.clone();
         for key in changes.keys() {
             records.remove(key);
         }
 
-        self.derived(self.tracer.with_changes(changes), records)
+        self.derived(self.policy.with_changes(changes), records)
     }
 
-    /// The same objects with a tracer that knows more about the hosts.
-    pub fn with_tracer(&self, tracer: Tracer) -> Prepared {
-        self.derived(tracer, self.records.clone())
+    /// The same objects with a policy that knows more about the hosts.
+    pub fn with_policy(&self, policy: PreparedPolicy) -> CachedPolicy {
+        self.derived(policy, self.records.clone())
     }
 
-    fn derived(&self, tracer: Tracer, records: Records) -> Prepared {
-        Prepared {
+    fn derived(&self, policy: PreparedPolicy, records: Records) -> CachedPolicy {
+        CachedPolicy {
             revision: self.revision,
-            tracer: Arc::new(tracer),
+            policy: Arc::new(policy),
             records,
             hosts: self.hosts.clone(),
             restores: self.restores,
@@ -191,36 +195,36 @@ impl Prepared {
     }
 
     /// The same state, in which a node listens on these ports, whatever its record says.
-    pub fn with_cluster_ports(self: Arc<Self>, node: &str, ports: &BTreeSet<u16>) -> Arc<Prepared> {
-        let Some(tracer) = self.tracer.with_cluster_ports(node, ports) else { return self };
+    pub fn with_cluster_ports(self: Arc<Self>, node: &str, ports: &BTreeSet<u16>) -> Arc<CachedPolicy> {
+        let Some(policy) = self.policy.with_cluster_ports(node, ports) else { return self };
 
-        Arc::new(Prepared { tracer: Arc::new(tracer), ..self.with_changes(Changes::new()) })
+        Arc::new(CachedPolicy { policy: Arc::new(policy), ..self.with_changes(Changes::new()) })
     }
 
     /// The policy after a write. It is kept for the revision of this write.
-    pub(crate) fn tracer_after(&self, changes: Changes) -> Arc<Tracer> {
-        let tracer = Arc::new(self.tracer.with_changes(changes.clone()));
-        *self.last_change.lock().unwrap_or_else(PoisonError::into_inner) = Some((changes, tracer.clone()));
-        tracer
+    pub(crate) fn policy_after(&self, changes: Changes) -> Arc<PreparedPolicy> {
+        let policy = Arc::new(self.policy.with_changes(changes.clone()));
+        *self.last_change.lock().unwrap_or_else(PoisonError::into_inner) = Some((changes, policy.clone()));
+        policy
     }
 
     /// The policy after stored changes.
-    fn tracer_with(&self, changes: Changes) -> Arc<Tracer> {
+    fn policy_with(&self, changes: Changes) -> Arc<PreparedPolicy> {
         if changes.is_empty() {
-            return Arc::clone(&self.tracer);
+            return Arc::clone(&self.policy);
         }
-        self.tried(&changes).unwrap_or_else(|| Arc::new(self.tracer.with_changes(changes)))
+        self.tried(&changes).unwrap_or_else(|| Arc::new(self.policy.with_changes(changes)))
     }
 
     /// The policy after these changes, if they were the last that were tried.
-    fn tried(&self, changes: &Changes) -> Option<Arc<Tracer>> {
+    fn tried(&self, changes: &Changes) -> Option<Arc<PreparedPolicy>> {
         let last = self.last_change.lock().unwrap_or_else(PoisonError::into_inner);
-        last.as_ref().filter(|(tried, _)| tried == changes).map(|(_, tracer)| tracer.clone())
+        last.as_ref().filter(|(tried, _)| tried == changes).map(|(_, policy)| policy.clone())
     }
 }
 
-fn at_time(tracer: Arc<Tracer>, now: Time) -> Arc<Tracer> {
-    tracer.at(now).map_or(tracer, Arc::new)
+fn at_time(policy: Arc<PreparedPolicy>, now: Time) -> Arc<PreparedPolicy> {
+    policy.at(now).map_or(policy, Arc::new)
 }
 
 fn is_of_host(key: &Key) -> bool {
@@ -237,7 +241,7 @@ pub(crate) fn kinds() -> impl Iterator<Item = Kind> {
     KINDS.into_iter().chain([Kind::PolicyTest])
 }
 
-/// The prefixes of all records that [`Prepared`] needs.
+/// The prefixes of all records that [`CachedPolicy`] needs.
 pub fn prefixes() -> Vec<Key> {
     let objects = kinds().map(|kind| Key::from(ResourceKey::prefix(kind, None)));
     objects.chain(HOST_PREFIXES.map(Key::from)).collect()
@@ -344,16 +348,16 @@ mod tests {
     #[test]
     fn unchanged_policy_follows_the_reported_addresses() {
         let to_endpoints = json!({"ingress": [{"action": "Allow", "destination": {"selector": "all()"}}]});
-        let mut prepared = Prepared::default();
+        let mut prepared = CachedPolicy::default();
         for address in ["10.0.0.1", "10.0.0.2"] {
             let records = vec![
                 object(Kind::HostEndpoint, &json!({"node": "n1", "interfaceName": "eth0"})),
                 object(Kind::GlobalNetworkPolicy, &to_endpoints),
                 record(reported_addresses::key("n1"), &json!({"interfaces": {"eth0": [address]}})),
             ];
-            prepared = Prepared::new(Revision::FIRST, records, &prepared, Time(0));
+            prepared = CachedPolicy::new(Revision::FIRST, records, &prepared, Time(0));
             let answer = prepared
-                .tracer
+                .policy
                 .answer(&Question::new("192.0.2.1", &format!("{address}:80")).unwrap())
                 .unwrap();
             assert_eq!((answer.verdict, answer.halves.len()), (Some(Verdict::Allow), 1), "{address}");

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use appliance_analysis::evaluator::Changes;
 use appliance_analysis::policy_tests::{self, CaseReport, Check};
-use appliance_analysis::tracer::Tracer;
+use appliance_analysis::tracer::PreparedPolicy;
 use appliance_resources::Status;
 use sha2::{Digest, Sha256};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
-use super::prepared::Prepared;
+use super::prepared::CachedPolicy;
 use crate::error::ApiError;
 use crate::parallel::{self, MayContinue, in_parts};
 
@@ -43,7 +43,7 @@ pub(crate) struct TestRuns {
 
 #[derive(Clone)]
 struct Run {
-    policy: Weak<Tracer>,
+    policy: Weak<PreparedPolicy>,
     /// The hash of the change.
     change: [u8; 32],
     /// `None` until the run has ended.
@@ -64,15 +64,20 @@ impl Default for TestRuns {
 
 impl TestRuns {
     /// The cases that a change breaks. `None` if the run needs more time.
-    pub(crate) async fn broken(&self, policy: &Arc<Prepared>, changes: Changes) -> Option<RunResult> {
-        let (before, change) = (policy.clone(), hash(&changes));
-        self.result(&policy.tracer, change, move |may_continue: MayContinue<'_>| {
+    pub(crate) async fn broken(&self, cached: &Arc<CachedPolicy>, changes: Changes) -> Option<RunResult> {
+        let (before, change) = (cached.clone(), hash(&changes));
+        self.result(&cached.policy, change, move |may_continue: MayContinue<'_>| {
             run_tests(&before, changes, may_continue)
         })
         .await
     }
 
-    async fn result(&self, policy: &Arc<Tracer>, change: [u8; 32], work: impl Work) -> Option<RunResult> {
+    async fn result(
+        &self,
+        policy: &Arc<PreparedPolicy>,
+        change: [u8; 32],
+        work: impl Work,
+    ) -> Option<RunResult> {
         let mut run = self.find_or_start(policy, change, work);
         run.asked.notify_one();
         let result = timeout(WAIT_MAX, run.result.wait_for(Option::is_some)).await.ok()?.ok()?.clone()?;
@@ -83,7 +88,7 @@ impl TestRuns {
         Some(result)
     }
 
-    fn find_or_start(&self, policy: &Arc<Tracer>, change: [u8; 32], work: impl Work) -> Run {
+    fn find_or_start(&self, policy: &Arc<PreparedPolicy>, change: [u8; 32], work: impl Work) -> Run {
         let mut runs = self.runs.lock().unwrap_or_else(PoisonError::into_inner);
         // A run stops when its result has no receiver.
         runs.retain(|run| {
@@ -126,9 +131,9 @@ trait Work: FnOnce(MayContinue<'_>) -> RunResult + Send + 'static {}
 
 impl<F: FnOnce(MayContinue<'_>) -> RunResult + Send + 'static> Work for F {}
 
-fn run_tests(before: &Prepared, changes: Changes, may_continue: MayContinue<'_>) -> RunResult {
-    let after = before.tracer_after(changes);
-    let check = Check::new(&before.tracer, &after, may_continue).map_err(Status::bad_request)?;
+fn run_tests(before: &CachedPolicy, changes: Changes, may_continue: MayContinue<'_>) -> RunResult {
+    let after = before.policy_after(changes);
+    let check = Check::new(&before.policy, &after, may_continue).map_err(Status::bad_request)?;
     let parts = in_parts(policy_tests::count(&after), |part| check.broken_among(part, may_continue));
     Ok(parts.into_iter().flatten().flatten().collect())
 }
@@ -160,7 +165,11 @@ mod tests {
     use super::*;
 
     /// Starts a run that ends only if it must, and lets the request time out. The receiver is closed at the end of the run.
-    async fn endless(runs: &TestRuns, policy: &Arc<Tracer>, change: u8) -> (Run, oneshot::Receiver<()>) {
+    async fn endless(
+        runs: &TestRuns,
+        policy: &Arc<PreparedPolicy>,
+        change: u8,
+    ) -> (Run, oneshot::Receiver<()>) {
         let ((start, started), (end, ended)) = (oneshot::channel(), oneshot::channel());
         let run = runs.find_or_start(policy, [change; 32], move |may_continue: MayContinue<'_>| {
             let _end = end;
@@ -180,7 +189,7 @@ mod tests {
         tokio::task::yield_now().await;
     }
 
-    async fn short(runs: &TestRuns, policy: &Arc<Tracer>, change: u8) -> Option<RunResult> {
+    async fn short(runs: &TestRuns, policy: &Arc<PreparedPolicy>, change: u8) -> Option<RunResult> {
         runs.result(policy, [change; 32], |_: MayContinue<'_>| Ok(Arc::default())).await
     }
 

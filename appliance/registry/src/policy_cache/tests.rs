@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 
 use super::host_policy::HostScope;
-use super::prepared::Prepared;
+use super::prepared::CachedPolicy;
 use crate::bans::Bans;
 use crate::stored;
 use crate::testing::{TestRegistry, TwoHistories, put_ban, with_role};
@@ -23,21 +23,21 @@ async fn with_two_policies() -> TestRegistry {
     node
 }
 
-async fn of_host_at(node: &TestRegistry, revision: Revision) -> Arc<Prepared> {
+async fn of_host_at(node: &TestRegistry, revision: Revision) -> Arc<CachedPolicy> {
     let registry = node.registry.clone();
     let scope = HostScope { revision, is_excluded: Box::new(|key| key.name == "other") };
     spawn_blocking(move || registry.host_policy(scope)).await.unwrap().unwrap().prepared
 }
 
-async fn of_host(node: &TestRegistry) -> Arc<Prepared> {
+async fn of_host(node: &TestRegistry) -> Arc<CachedPolicy> {
     of_host_at(node, node.registry.reader().revision()).await
 }
 
-fn find<'a>(prepared: &'a Prepared, name: &str) -> Option<&'a AnyResource> {
-    prepared.tracer.of_kind(Kind::GlobalNetworkPolicy).find(|policy| policy.meta().name == name)
+fn find<'a>(prepared: &'a CachedPolicy, name: &str) -> Option<&'a AnyResource> {
+    prepared.policy.of_kind(Kind::GlobalNetworkPolicy).find(|policy| policy.meta().name == name)
 }
 
-fn share_own_policy(one: &Prepared, other: &Prepared) -> bool {
+fn share_own_policy(one: &CachedPolicy, other: &CachedPolicy) -> bool {
     std::ptr::eq(find(one, "own").unwrap(), find(other, "own").unwrap())
 }
 
@@ -62,9 +62,9 @@ async fn search_shares_the_policies_of_the_host_and_neither_copy_is_kept() {
     assert!(share_own_policy(&host, &search));
     assert!(find(&search, "other").is_some());
 
-    let tracers = [&host.tracer, &search.tracer].map(Arc::downgrade);
+    let copies = [&host.policy, &search.policy].map(Arc::downgrade);
     drop((host, search));
-    assert_eq!(tracers.map(|tracer| tracer.strong_count()), [0, 0]);
+    assert_eq!(copies.map(|policy| policy.strong_count()), [0, 0]);
 }
 
 #[tokio::test]
@@ -91,18 +91,18 @@ async fn next_copy_reads_only_the_changes_and_equals_a_new_one() {
         vec![ban(), Op::Delete { key: policy("other") }],
         vec![Op::Put { key: policy("new"), value: b"unreadable".to_vec() }],
     ];
-    let mut earlier = Prepared::read(reader, &bans, &Prepared::default()).unwrap();
+    let mut earlier = CachedPolicy::read(reader, &bans, &CachedPolicy::default()).unwrap();
 
     for (order, ops) in steps.into_iter().enumerate() {
         node.put("GlobalNetworkPolicy", "changed", json!({"order": order})).await;
         node.cluster.records.txn(Author::default(), Vec::new(), ops).await.unwrap();
 
-        let next = Prepared::read(reader, &bans, &earlier).unwrap();
+        let next = CachedPolicy::read(reader, &bans, &earlier).unwrap();
 
-        let new = Prepared::read(reader, &bans, &Prepared::default()).unwrap();
+        let new = CachedPolicy::read(reader, &bans, &CachedPolicy::default()).unwrap();
         assert_eq!((next.revision, &next.records), (new.revision, &new.records));
         assert!(
-            next.tracer.of_kind(Kind::GlobalNetworkPolicy).eq(new.tracer.of_kind(Kind::GlobalNetworkPolicy))
+            next.policy.of_kind(Kind::GlobalNetworkPolicy).eq(new.policy.of_kind(Kind::GlobalNetworkPolicy))
         );
 
         // A list parses each key again.
@@ -121,13 +121,13 @@ fn copy_from_before_a_restore_gives_nothing_to_the_next() {
     };
     let mut store = TwoHistories::begin_with(with_order(1));
     let bans = Bans::default();
-    let complete = Prepared::read(&store.reader(), &bans, &Prepared::default()).unwrap();
-    let partial = Prepared::new(complete.revision, complete.list(), &complete, Time(0));
+    let complete = CachedPolicy::read(&store.reader(), &bans, &CachedPolicy::default()).unwrap();
+    let partial = CachedPolicy::new(complete.revision, complete.list(), &complete, Time(0));
 
     store.replace_by(with_order(2));
 
     for earlier in [complete, partial] {
-        let next = Prepared::read(&store.reader(), &bans, &earlier).unwrap();
+        let next = CachedPolicy::read(&store.reader(), &bans, &earlier).unwrap();
         assert_eq!(next.revision, earlier.revision);
         assert_eq!(find(&next, "own").unwrap().policy().unwrap().order, Some(2.0));
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use appliance_cluster::records::OPEN_TRIAL;
 use appliance_cluster::records::feature_level::{self, BULK_WRITES};
 use appliance_planner::facts::Facts;
-use appliance_planner::plan::{Operation, Plan as Planned};
+use appliance_planner::plan::{ObjectPlan, Operation};
 use appliance_planner::request::Request;
 use appliance_resources::protection::endpoint_key;
 use appliance_resources::{
@@ -13,7 +13,7 @@ use appliance_resources::{
 };
 use appliance_storage::{Compare, Key, Op, Revision};
 
-use super::plan::{Plan, Purpose, Refused};
+use super::plan::{Purpose, Refused, WritePlan};
 use super::transaction::{Action, Change};
 use super::trial::TrialHosts;
 use super::{Outcome, Write, trial, trial_expiry};
@@ -49,7 +49,7 @@ pub struct NewTrial {
 /// The result of a command.
 pub struct Done {
     /// `None` if an earlier request with the same id has made the change.
-    pub plan: Option<Planned>,
+    pub plan: Option<ObjectPlan>,
     /// The revision of the change, or else the one that was read.
     pub revision: Revision,
     /// The changes of a dry run or a trial.
@@ -94,7 +94,7 @@ impl Write<'_> {
         &self,
         command: &Command<'_>,
         options: &WriteOptions,
-    ) -> Result<(Plan, Planned), ApiError> {
+    ) -> Result<(WritePlan, ObjectPlan), ApiError> {
         for _ in 0..RETRIES_MAX {
             let before = self.registry.reader().revision();
             let result = self.plan_command(command, options);
@@ -109,7 +109,7 @@ impl Write<'_> {
         &self,
         command: &Command<'_>,
         options: &WriteOptions,
-    ) -> Result<(Plan, Planned), ApiError> {
+    ) -> Result<(WritePlan, ObjectPlan), ApiError> {
         let source = StoreSource::new(self.registry)?;
         let planned = command.request.plan(&source, command.facts)?;
         let changes = changes(&planned);
@@ -136,7 +136,7 @@ impl Write<'_> {
     }
 
     /// `status` names the expired trial of a protection until the next decision about its host, even one that changes no object.
-    fn forget_expired_trials(&self, command: &Command<'_>, planned: &Planned, plan: &mut Plan) {
+    fn forget_expired_trials(&self, command: &Command<'_>, planned: &ObjectPlan, plan: &mut WritePlan) {
         let hosts: Vec<&String> = match command.request {
             Request::Unprotect(hosts) => hosts.iter().collect(),
             _ => protected_hosts(command.facts, planned).collect(),
@@ -153,7 +153,7 @@ impl Write<'_> {
 }
 
 /// The members whose endpoints a `protect` or a `sync` writes or confirms.
-fn protected_hosts<'a>(facts: &'a Facts, planned: &'a Planned) -> impl Iterator<Item = &'a String> {
+fn protected_hosts<'a>(facts: &'a Facts, planned: &'a ObjectPlan) -> impl Iterator<Item = &'a String> {
     facts.hosts.keys().filter(|host| {
         matches!(planned.operation(&endpoint_key(host)), Some(Operation::Put(_) | Operation::Keep(_)))
     })
@@ -189,7 +189,7 @@ impl NewTrial {
     }
 }
 
-pub(super) fn changes(planned: &Planned) -> Vec<Change> {
+pub(super) fn changes(planned: &ObjectPlan) -> Vec<Change> {
     let mut changes = Vec::new();
     for step in planned.steps() {
         match &step.operation {
@@ -206,7 +206,7 @@ fn deletion(key: ResourceKey) -> Change {
 }
 
 /// Requires the state that the planner has read.
-pub(super) fn add_conditions(plan: &mut Plan, planned: &Planned, source: &StoreSource<'_>) {
+pub(super) fn add_conditions(plan: &mut WritePlan, planned: &ObjectPlan, source: &StoreSource<'_>) {
     plan.compare.push(Compare::ModRevision { key: Key::from(OPEN_TRIAL), equals: source.trial_revision });
     for step in planned.steps() {
         let key = Key::from(step.key.path());

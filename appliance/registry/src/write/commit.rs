@@ -10,7 +10,7 @@ use appliance_resources::Status;
 use appliance_storage::{Author, Key, Op, Reply, Revision};
 
 use super::change_cause;
-use super::plan::{Plan, Purpose, Step};
+use super::plan::{Purpose, Step, WritePlan};
 use super::proposal::Proposal;
 use super::write_request::WriteRequest;
 use crate::error::ApiError;
@@ -41,14 +41,14 @@ impl<'a> Commit<'a> {
     }
 
     /// Returns `None` if a condition has failed, so that another plan is needed.
-    pub(super) async fn send(&mut self, plan: Plan) -> Result<Option<Applied>, ApiError> {
+    pub(super) async fn send(&mut self, plan: WritePlan) -> Result<Option<Applied>, ApiError> {
         let result = self.send_all(plan).await;
         self.has_failed = result.is_err();
         result
     }
 
-    async fn send_all(&mut self, plan: Plan) -> Result<Option<Applied>, ApiError> {
-        let Plan { compare, ops, steps, purpose, .. } = plan;
+    async fn send_all(&mut self, plan: WritePlan) -> Result<Option<Applied>, ApiError> {
+        let WritePlan { compare, ops, steps, purpose, .. } = plan;
         let reader = self.registry.reader();
         if let Some(replies) = faults::lost_write(&ops, reader.revision()) {
             return Ok(Some((reader.revision(), replies)));

@@ -8,7 +8,7 @@ use appliance_storage::{Key, Op, Reader, Record, Reply};
 use super::admission::{self, Operation, creation_time};
 use super::dependents::{Cascade, dependents};
 use super::finalizers::{DeletionStep, deletion_step};
-use super::plan::{Plan, Refused, Step, unchanged};
+use super::plan::{Refused, Step, WritePlan, unchanged};
 use super::{Outcome, Write};
 use crate::error::ApiError;
 use crate::options::DeleteOptions;
@@ -44,7 +44,7 @@ impl Write<'_> {
         let (time, reader) = (creation_time(self.author.time), self.registry.reader());
         let plan = || {
             let (object, cascade) = (find(reader, key, options)?, cascade(reader)?);
-            let mut plan = Plan::default();
+            let mut plan = WritePlan::default();
             Ok(match deletion_step(&object, &time) {
                 DeletionStep::Delete => (removal(&object, cascade, &time), Deleted::Removed(object)),
                 DeletionStep::Wait => (plan, Deleted::Waiting(object)),
@@ -98,8 +98,8 @@ pub(super) fn find(reader: &Reader, key: &ResourceKey, options: &DeleteOptions) 
 /// The plan that deletes an object without finalizers, and its dependents.
 ///
 /// The mark of a dependent is a change that fails the conditions of the last command. The next plan then has only that command.
-pub(super) fn removal(object: &Record, cascade: Cascade, time: &str) -> Plan {
-    let mut plan = Plan::default();
+pub(super) fn removal(object: &Record, cascade: Cascade, time: &str) -> WritePlan {
+    let mut plan = WritePlan::default();
     plan.compare = [vec![unchanged(object)], cascade.guard].concat();
     plan.ops = [object.key.clone()].into_iter().chain(cascade.keys).map(|key| Op::Delete { key }).collect();
     let (mut deleted, mut marks) = (Vec::new(), Vec::new());

@@ -19,7 +19,7 @@ use appliance_storage::{Author, Compare, Key, Op, Reader, Revision};
 use tokio::sync::MutexGuard;
 use tokio::time::timeout;
 
-use super::plan::{Plan, Purpose};
+use super::plan::{Purpose, WritePlan};
 use super::test_check::{TestCheck, refusal};
 use super::{ClientAddresses, assumed_addresses, own_blocks, site_sets, trial_expiry};
 use crate::error::{ApiError, unavailable};
@@ -86,7 +86,7 @@ impl<'a> Guard<'a> {
     }
 
     /// Of two tested writes at once only one could succeed, so they take turns. Returns whether this one got its turn just now.
-    pub(super) async fn wait_for_turn(&mut self, plan: &Plan) -> Result<bool, ApiError> {
+    pub(super) async fn wait_for_turn(&mut self, plan: &WritePlan) -> Result<bool, ApiError> {
         let is_tested = self.client.is_some() && first_object(self.edits(plan.all_ops())).is_some();
         if self.dry_run || self.turn.is_some() || !is_tested || !self.has_tests(plan.all_ops()) {
             return Ok(false);
@@ -97,7 +97,7 @@ impl<'a> Guard<'a> {
     }
 
     /// Runs all guards, and adds the condition under which their result holds.
-    pub(super) async fn check(&mut self, plan: &mut Plan) -> Result<(), ApiError> {
+    pub(super) async fn check(&mut self, plan: &mut WritePlan) -> Result<(), ApiError> {
         // A dry run skips both checks, because it may prepare a trial. The exception is the deletion of a Node: `leave` uses its dry run
         // to find an open trial that would stop it.
         if !self.dry_run {
@@ -152,7 +152,7 @@ impl<'a> Guard<'a> {
     }
 
     /// Refuses a direct change of policy if the `SafetySettings` require a trial.
-    fn check_required_trial(&self, plan: &Plan) -> Result<(), ApiError> {
+    fn check_required_trial(&self, plan: &WritePlan) -> Result<(), ApiError> {
         if self.client.is_none() || !matches!(plan.purpose, Purpose::Object | Purpose::Transaction) {
             return Ok(());
         }
@@ -184,7 +184,7 @@ impl<'a> Guard<'a> {
     }
 
     /// Refuses to write the objects of the open trial. If its time is over, the trial is ended, so that it blocks nothing.
-    async fn check_open_trial(&self, plan: &Plan) -> Result<(), ApiError> {
+    async fn check_open_trial(&self, plan: &WritePlan) -> Result<(), ApiError> {
         let Some(trial) = open_trial::read(self.registry.reader())? else { return Ok(()) };
         let protections: Vec<Key> = plan.all_ops().filter_map(protection_of_deleted_node).collect();
         let keys = || plan.all_ops().map(Op::key).chain(&plan.relies_on).chain(&protections);
@@ -236,7 +236,7 @@ impl<'a> Guard<'a> {
 
     /// Only the first command of a write has the condition, so that the tests cannot stop it halfway. A write of another
     /// member between two commands is tested with the state at that time.
-    fn add_condition(&self, plan: &mut Plan, has_tests: bool) {
+    fn add_condition(&self, plan: &mut WritePlan, has_tests: bool) {
         let key = Key::from(TEST_GUARD);
         let first = plan.steps.first_mut().map_or(&mut plan.compare, |step| &mut step.compare);
         first.push(Compare::ModRevision { key: key.clone(), equals: self.before });
@@ -269,7 +269,7 @@ fn busy() -> ApiError {
 }
 
 /// The Node, if the request is its deletion. The plan also has the objects that belong to the Node.
-fn deleted_node(plan: &Plan) -> Option<ResourceKey> {
+fn deleted_node(plan: &WritePlan) -> Option<ResourceKey> {
     if !matches!(plan.purpose, Purpose::Object) {
         return None;
     }

@@ -15,7 +15,7 @@ use appliance_resources::protection::{
 use appliance_resources::{AnyResource, FelixConfiguration, Kind, Labels, ResourceKey};
 use appliance_storage::{Compare, Key, Op, Reader, Record};
 
-use super::plan::{Plan, encode, unchanged};
+use super::plan::{WritePlan, encode, unchanged};
 use crate::error::ApiError;
 use crate::policy_cache::changes;
 use crate::registry::{Current, Registry};
@@ -61,7 +61,7 @@ impl LabelChange<'_> {
     }
 }
 
-impl Plan {
+impl WritePlan {
     /// Adds the update of the follower to a plan that replaces `stored` by `written`. `stored` is `None` for a new object.
     pub(super) fn follow_labels(
         &mut self,

@@ -8,7 +8,7 @@ use appliance_cluster::join::protection::{JoiningHost, Protection, Protector, To
 use appliance_cluster::join::refusal::JoinRefusal;
 use appliance_cluster::records::{MemberRecord, author};
 use appliance_planner::handover::merge;
-use appliance_planner::plan::Plan as Planned;
+use appliance_planner::plan::ObjectPlan;
 use appliance_planner::source::Source;
 use appliance_planner::{protect, request};
 use appliance_resources::command::ProtectSpec;
@@ -17,7 +17,7 @@ use appliance_resources::{AnyResource, KeptProtection, StatusCause};
 use appliance_storage::{Author, Revision};
 
 use super::guard::Guard;
-use super::plan::{Plan, Purpose, Refused};
+use super::plan::{Purpose, Refused, WritePlan};
 use super::test_check::{TestCheck, Warnings};
 use super::{ClientAddresses, Outcome, Write, command};
 use crate::error::ApiError;
@@ -81,7 +81,7 @@ impl Registry {
             let mut planned =
                 protect::add_ssh_ports(&source, &member.name, ports, limit).map_err(ApiError::from)?;
             if self.current(&configuration_key(&member.name))?.record.mod_revision != expected {
-                planned = Planned::default();
+                planned = ObjectPlan::default();
             }
             Ok((write.plan_join(member, &planned, &source)?, ()))
         };
@@ -167,9 +167,9 @@ impl Write<'_> {
     fn plan_join(
         &self,
         member: &MemberRecord,
-        planned: &Planned,
+        planned: &ObjectPlan,
         source: &StoreSource<'_>,
-    ) -> Result<Plan, ApiError> {
+    ) -> Result<WritePlan, ApiError> {
         let changes = command::changes(planned);
         let plan = self.plan_changes(&changes, &WriteOptions::default());
         let (mut plan, _) = plan.map_err(|refused| command::describe(refused, &changes))?;

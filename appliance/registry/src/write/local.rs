@@ -5,7 +5,7 @@
 use appliance_dataplane::local_rules::{LocalObject, LocalObjects};
 use appliance_planner::facts::Facts;
 use appliance_planner::local::command_of;
-use appliance_planner::plan::{Operation, Plan};
+use appliance_planner::plan::{ObjectPlan, Operation};
 use appliance_planner::request::Request;
 use appliance_planner::text;
 use appliance_resources::{AnyResource, Kind, Status};
@@ -25,7 +25,7 @@ pub struct LocalCommand<'a> {
 }
 
 pub struct LocalDone {
-    pub plan: Plan,
+    pub plan: ObjectPlan,
     /// One command for each rule or block that has changed.
     pub commands: Vec<String>,
 }
@@ -48,7 +48,7 @@ impl Write<'_> {
 
     fn apply_locally(
         &self,
-        plan: &Plan,
+        plan: &ObjectPlan,
         command: &LocalCommand<'_>,
         objects: &mut LocalObjects,
     ) -> Result<Vec<String>, ApiError> {

@@ -7,7 +7,7 @@
 //!                       feature level   PolicyTests       with the request id
 //! ```
 //!
-//! A verb only makes a [`Plan`], with the help of [`admission`]. [`Write::run`] does the rest, so no verb can omit a guard.
+//! A verb only makes a [`WritePlan`], with the help of [`admission`]. [`Write::run`] does the rest, so no verb can omit a guard.
 //!
 //! The first plan uses the state of this node, which may be old. The command compares what the plan has read, so an old state
 //! only causes another attempt. A refusal, or the result that nothing changes, counts only if the state was up to date.
@@ -53,7 +53,7 @@ use appliance_storage::{Author, Key, Op, Record, Reply, Revision};
 
 use self::commit::Commit;
 use self::guard::Guard;
-use self::plan::{Plan, Purpose, Refused};
+use self::plan::{Purpose, Refused, WritePlan};
 use self::test_check::TestCheck;
 use crate::error::ApiError;
 use crate::options::Freshness;
@@ -142,8 +142,8 @@ impl<'a> Write<'a> {
         Write { labels_nodes: false, ..self }
     }
 
-    fn new_plan(&self, purpose: Purpose) -> Plan {
-        let mut plan = Plan::new(purpose);
+    fn new_plan(&self, purpose: Purpose) -> WritePlan {
+        let mut plan = WritePlan::new(purpose);
         plan.labels_nodes = self.labels_nodes;
         plan
     }
@@ -153,7 +153,7 @@ impl<'a> Write<'a> {
         &self,
         object: Option<&ResourceKey>,
         dry_run: bool,
-        plan: impl FnMut() -> Result<(Plan, T), Refused>,
+        plan: impl FnMut() -> Result<(WritePlan, T), Refused>,
     ) -> Result<Outcome<T>, Refused> {
         let key = object.map_or_else(|| Key::from("transaction"), |object| Key::from(object.path()));
         let mut commit = Commit::new(self.registry, self.author.clone(), key);
@@ -178,7 +178,7 @@ impl<'a> Write<'a> {
         &self,
         commit: &mut Commit<'_>,
         dry_run: bool,
-        mut plan: impl FnMut() -> Result<(Plan, T), Refused>,
+        mut plan: impl FnMut() -> Result<(WritePlan, T), Refused>,
     ) -> Result<Option<Outcome<T>>, Refused> {
         let reader = self.registry.reader();
         let mut guard = Guard::new(self.registry, &self.author, self.client, &self.addresses, dry_run);

@@ -13,7 +13,7 @@ use crate::error::ApiError;
 
 /// The commands of a write.
 #[derive(Default)]
-pub(super) struct Plan {
+pub(super) struct WritePlan {
     /// The conditions of the last command.
     pub(super) compare: Vec<Compare>,
     /// The operations of the last command. The reply to the first one is the result.
@@ -29,7 +29,7 @@ pub(super) struct Plan {
     pub(super) relies_on: Vec<Key>,
     /// Whether the labels of a protected host are copied to its Node.
     pub(super) labels_nodes: bool,
-    /// The objects that [`Plan::put`] has required.
+    /// The objects that [`WritePlan::put`] has required.
     required: BTreeSet<Key>,
 }
 
@@ -85,9 +85,9 @@ impl Refused {
     }
 }
 
-impl Plan {
-    pub(super) fn new(purpose: Purpose) -> Plan {
-        Plan { purpose, ..Plan::default() }
+impl WritePlan {
+    pub(super) fn new(purpose: Purpose) -> WritePlan {
+        WritePlan { purpose, ..WritePlan::default() }
     }
 
     /// Writes an object that has passed [`admission`] in place of `stored`. Returns its stored form.

@@ -13,7 +13,7 @@ use super::admission::{self, Operation, creation_time, keep_unknown_fields, new_
 use super::dependents::{After, remaining_dependents};
 use super::finalizers::{DeletionStep, deletion_step};
 use super::incoming::Incoming;
-use super::plan::{Plan, Purpose, Refused, already_exists, unchanged};
+use super::plan::{Purpose, Refused, WritePlan, already_exists, unchanged};
 use super::{Outcome, Write, deletion};
 use crate::error::ApiError;
 use crate::options::{DeleteOptions, WriteOptions};
@@ -99,7 +99,7 @@ impl Write<'_> {
         &self,
         changes: &[Change],
         options: &WriteOptions,
-    ) -> Result<(Plan, Vec<Effect>), Refused> {
+    ) -> Result<(WritePlan, Vec<Effect>), Refused> {
         let reader = self.registry.reader();
         let plan = self.new_plan(Purpose::Transaction);
         let mut planner = Planner { reader, time: self.author.time, manager: &options.manager, plan };
@@ -143,7 +143,7 @@ struct Planner<'a> {
     /// That of the author.
     time: u64,
     manager: &'a str,
-    plan: Plan,
+    plan: WritePlan,
 }
 
 impl Planner<'_> {

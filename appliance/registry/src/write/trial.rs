@@ -14,7 +14,7 @@ use appliance_resources::{
 use appliance_storage::{AUTHOR_FIELD_BYTES_MAX, Author, Compare, Key, Op, Revision};
 
 use super::admission::{self, creation_time, new_metadata};
-use super::plan::{Plan, Purpose, Refused};
+use super::plan::{Purpose, Refused, WritePlan};
 use super::transaction::{Action, Change, Effect};
 use super::write_request::read_version;
 use super::{Outcome, Write, Written, trial_expiry};
@@ -71,10 +71,10 @@ impl Write<'_> {
         changes: &[Change],
         hosts: &TrialHosts,
         options: &WriteOptions,
-    ) -> Result<(Plan, Vec<u8>), Refused> {
+    ) -> Result<(WritePlan, Vec<u8>), Refused> {
         let (name, reader) = (&trial.metadata.name, self.registry.reader());
         let resource = AnyResource::from(trial.clone());
-        let mut plan = Plan::default();
+        let mut plan = WritePlan::default();
         let value = plan.put(reader, &resource, None)?;
         self.refuse_second_trial(name)?;
         if reader.get(&Key::from(resource.key().path()))?.is_some() {
@@ -198,7 +198,7 @@ impl Write<'_> {
         open: &Versioned<OpenTrial>,
         changes: &[Change],
         options: &WriteOptions,
-    ) -> Result<Plan, ApiError> {
+    ) -> Result<WritePlan, ApiError> {
         let reader = self.registry.reader();
         for (path, revision) in &open.value.objects {
             let key = Key::from(path);

@@ -9,7 +9,7 @@ use appliance_storage::{Author, Key, Op};
 
 use super::admission::creation_time;
 use super::commit::Commit;
-use super::plan::{Plan, Purpose, encode};
+use super::plan::{Purpose, WritePlan, encode};
 use crate::error::ApiError;
 use crate::expired_protection;
 use crate::open_trial::{self, OpenTrial};
@@ -72,7 +72,7 @@ pub async fn expire(
     author: &Author,
     open: &Versioned<OpenTrial>,
 ) -> Result<(), ApiError> {
-    let mut plan = Plan::new(Purpose::EndTrial);
+    let mut plan = WritePlan::new(Purpose::EndTrial);
     match registry.current(&ResourceKey::global(Kind::Trial, &open.value.name)) {
         Ok(Current { resource: AnyResource::Trial(mut trial), record }) => {
             trial.status.phase = Some(TrialPhase::Expired);
@@ -96,8 +96,8 @@ pub(super) fn ending(
     open: &Versioned<OpenTrial>,
     mut trial: Versioned<Trial>,
     time: u64,
-) -> Result<Plan, ApiError> {
-    let mut plan = Plan::new(Purpose::EndTrial);
+) -> Result<WritePlan, ApiError> {
+    let mut plan = WritePlan::new(Purpose::EndTrial);
     plan.compare = vec![open.unchanged(), trial.unchanged()];
     trial.value.status.ended_at = creation_time(time);
     plan.ops = vec![

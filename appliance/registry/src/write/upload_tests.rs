@@ -7,7 +7,7 @@ use appliance_cluster::records::{ARCHIVE, FEATURE_LEVEL, UPLOADS, author};
 use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::{Author, Compare, Key, Op, Record, RequestId, Revision};
 
-use super::plan::{Plan, Purpose, Refused};
+use super::plan::{Purpose, Refused, WritePlan};
 use super::{Outcome, Write};
 use crate::error::ApiError;
 use crate::history::compaction::Compactor;
@@ -36,8 +36,8 @@ fn incompressible() -> Vec<Vec<u8>> {
     vec![(0..MIB).map(|_| rng.below(256) as u8).collect(); 6]
 }
 
-fn plan(node: &TestRegistry, values: &[Vec<u8>]) -> Plan {
-    let mut plan = Plan::new(Purpose::Transaction);
+fn plan(node: &TestRegistry, values: &[Vec<u8>]) -> WritePlan {
+    let mut plan = WritePlan::new(Purpose::Transaction);
     for (number, value) in values.iter().enumerate() {
         let stored = node.registry.reader().get(&key(number)).unwrap();
         let equals = stored.map_or(Revision::ZERO, |record| record.mod_revision);
@@ -50,7 +50,7 @@ fn plan(node: &TestRegistry, values: &[Vec<u8>]) -> Plan {
 async fn run(
     node: &TestRegistry,
     request: u8,
-    plan: impl FnMut() -> Result<(Plan, ()), Refused>,
+    plan: impl FnMut() -> Result<(WritePlan, ()), Refused>,
 ) -> Result<Revision, ApiError> {
     let author = Author { request: Some(RequestId([request; 16])), ..author::node("n1", "list") };
     match Write::by_node(&node.registry, author).run(None, false, plan).await.map_err(Refused::into_first)? {

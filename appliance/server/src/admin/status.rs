@@ -53,7 +53,7 @@ pub(crate) async fn get(api: &Api, call: &Call<'_>) -> Answer {
             if takes_view_fields(call.query) {
                 let stored = api.registry.policy().await?;
                 status.idle_rules =
-                    queries::calculate(move |_| UnmetNeeds::find(&stored.tracer).idle_rules()).await?;
+                    queries::calculate(move |_| UnmetNeeds::find(&stored.policy).idle_rules()).await?;
             }
             status.quorum_site = quorum_site::find(api.registry.reader(), &status)?;
             let Usage { bytes, limit_bytes, oldest_revision, oldest_time, complete_revision } =

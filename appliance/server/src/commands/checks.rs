@@ -6,10 +6,10 @@ use std::net::IpAddr;
 use appliance_analysis::diagnosis::{OpenedPorts, block_gap};
 use appliance_analysis::effects::Change;
 use appliance_analysis::evaluator::Changes;
-use appliance_analysis::tracer::Tracer;
+use appliance_analysis::tracer::PreparedPolicy;
 use appliance_cluster::records::host_network;
 use appliance_planner::block::Block;
-use appliance_planner::plan::{Operation, Plan, StatedRule};
+use appliance_planner::plan::{ObjectPlan, Operation, StatedRule};
 use appliance_planner::request::Request;
 use appliance_registry::error::ApiError;
 use appliance_registry::expanded_change::{ExpandedChange, States};
@@ -85,7 +85,7 @@ pub(super) async fn run(
 }
 
 /// Warns of the programs that do not accept the clients which the rules of a command admit.
-async fn of_sockets(api: &Api, plan: &Plan, before: &Tracer) -> Vec<CommandWarning> {
+async fn of_sockets(api: &Api, plan: &ObjectPlan, before: &PreparedPolicy) -> Vec<CommandWarning> {
     if plan.stated_rules.len() > DIAGNOSED_RULES_MAX {
         return Vec::new();
     }
@@ -123,7 +123,7 @@ fn of_objects(
     api: &Api,
     call: &Call<'_>,
     request: &Request,
-    plan: &Plan,
+    plan: &ObjectPlan,
     done: &Done,
 ) -> Vec<CommandWarning> {
     let reader = api.registry.reader();
@@ -149,7 +149,7 @@ fn of_objects(
 async fn of_narrowed_ssh(
     api: &Api,
     command: &Command<'_>,
-    plan: &Plan,
+    plan: &ObjectPlan,
 ) -> Result<Vec<CommandWarning>, ApiError> {
     let changes = Change::of_plan(plan).into_objects();
     if changes.is_empty() {
@@ -167,7 +167,7 @@ async fn of_narrowed_ssh(
         let mut direct = BTreeSet::new();
         let mut forwarded = BTreeSet::new();
         for change in [change].into_iter().chain(reverted) {
-            let States { before, after } = change.states_with(&stored.tracer, Changes::new());
+            let States { before, after } = change.states_with(&stored.policy, Changes::new());
             forwarded.extend(ssh_access::hosts_losing_forwards(&before, &after, &members, may_continue));
             direct.extend(ssh_access::narrowed_hosts(&before, &after, members.clone(), may_continue));
         }

@@ -13,7 +13,7 @@ use appliance_dataplane::policy::relevance::{HostNames, Relevance};
 use appliance_protocol::enforcement::{LagCause, LaggingHost};
 use appliance_registry::error::ApiError;
 use appliance_registry::parallel::{self, MayContinue};
-use appliance_registry::policy_cache::prepared::{self, Prepared};
+use appliance_registry::policy_cache::prepared::{self, CachedPolicy};
 use appliance_registry::registry::Registry;
 use appliance_registry::{bans, stored};
 use appliance_resources::expiry::Time;
@@ -70,16 +70,16 @@ async fn search(
     let lacks_only_last =
         |host: &Standing| host.up_to_date >= last.checked_sub(1) && host.lag.cause != LagCause::Disabled;
     let is_only_ban = hosts.iter().all(lacks_only_last) && is_ban(&reader, Revision(last))?;
-    let policy = if is_only_ban { Arc::default() } else { registry.policy().await? };
+    let cached = if is_only_ban { Arc::default() } else { registry.policy().await? };
 
     let permit = SEARCHES.acquire().await;
     let search = move |may_continue: MayContinue<'_>| {
         let _permit = permit;
-        let objects = KINDS.into_iter().flat_map(|kind| policy.tracer.of_kind(kind));
+        let objects = KINDS.into_iter().flat_map(|kind| cached.policy.of_kind(kind));
         let relevance = Relevance::new(objects, hosts.iter().map(|host| host.lag.name.as_str()).collect());
         Search {
             reader: &reader,
-            policy: &policy,
+            cached: &cached,
             relevance,
             last,
             last_block,
@@ -99,7 +99,7 @@ fn is_ban(reader: &Reader, revision: Revision) -> Result<bool, Fatal> {
 
 struct Search<'a> {
     reader: &'a Reader,
-    policy: &'a Prepared,
+    cached: &'a CachedPolicy,
     relevance: Relevance<'a>,
     last: u64,
     /// Blocks count up to this revision. No block influences how another change is judged.
@@ -124,7 +124,7 @@ impl<'a> Search<'a> {
 
         // Changes are judged by the current objects. If a host has lost a label since, a rule for that label looks harmless.
         // So the changes after `last` count too.
-        let end = self.last.max(self.policy.revision.0);
+        let end = self.last.max(self.cached.revision.0);
         let mut searched = 0;
         while let Some(oldest) = undecided.iter().map(|(revision, _)| *revision).min()
             && searched.max(oldest) < end

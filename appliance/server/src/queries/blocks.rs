@@ -7,7 +7,7 @@ use appliance_analysis::blocked_address::BlockedAddress;
 use appliance_analysis::diagnosis::{Diagnosis, Inquiry};
 use appliance_analysis::evaluator::Changes;
 use appliance_analysis::exposure::{self, Block};
-use appliance_analysis::tracer::Tracer;
+use appliance_analysis::tracer::PreparedPolicy;
 use appliance_protocol::queries::exposure::AddressStatus;
 use appliance_registry::error::ApiError;
 use appliance_registry::policy_cache::prepared::now;
@@ -30,14 +30,14 @@ const BLOCKS_MAX: usize = 10_000;
 
 /// The first blocks, and the number of the others. Bans come last, so that they do not hide what people have written.
 ///
-/// `changed` are the keys of the objects in which `tracer` differs from the store.
+/// `changed` are the keys of the objects in which `policy` differs from the store.
 pub(super) fn first(
     registry: &Registry,
-    tracer: &Tracer,
+    policy: &PreparedPolicy,
     changed: &BTreeSet<Key>,
 ) -> Result<(Vec<Block>, usize), Fatal> {
     let now = now(registry.reader());
-    let mut blocks = exposure::blocks(tracer, now);
+    let mut blocks = exposure::blocks(policy, now);
     let bans = registry.bans().in_force(registry.reader(), now, changed, BLOCKS_MAX)?;
     let count = blocks.len() + bans.count;
     for ban in bans.newest {
@@ -78,9 +78,9 @@ pub(super) async fn of_address(
         (with_bans(registry, vec![address]).await?, registry.history().clone(), now(registry.reader()));
     let is_exempt = spared::never_blocked(registry.reader())?.overlaps(&address.into());
     queries::calculate(move |may_continue| {
-        let policy = stored.with_changes(tried);
-        let mut verdict = BlockedAddress::new(&policy.tracer, address, now);
-        let mut authors = Authors::new(&history, &policy, may_continue);
+        let cached = stored.with_changes(tried);
+        let mut verdict = BlockedAddress::new(&cached.policy, address, now);
+        let mut authors = Authors::new(&history, &cached, may_continue);
         for block in &mut verdict.blocks {
             let key = ResourceKey::global(Kind::GlobalNetworkSet, &block.name);
             block.change = authors.of(&Origin { key, rule: None })?;
@@ -94,7 +94,7 @@ pub(super) async fn of_address(
             notes.push("This node cannot reach a leader, so its blocks may be old.".to_owned());
         }
 
-        let diagnosis = Diagnosis { tracer: &policy.tracer, facts: &facts };
+        let diagnosis = Diagnosis { policy: &cached.policy, facts: &facts };
         let mut remarks = diagnosis.of_client(address, &hosts);
         remarks.block_gap = diagnosis.gap_of_blocks(address, &verdict);
         Ok(AddressStatus { verdict, notes, remarks })

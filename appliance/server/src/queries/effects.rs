@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use appliance_analysis::effects::{self, Change};
 use appliance_analysis::evaluator::Changes;
-use appliance_analysis::tracer::Tracer;
+use appliance_analysis::tracer::PreparedPolicy;
 use appliance_registry::error::ApiError;
 use appliance_registry::policy_cache::prepared;
 use appliance_registry::registry::Registry;
@@ -25,7 +25,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(if cfg!(debug_assertions) { 30 
 /// The policy that the hosts enforce before a change.
 pub(crate) struct Baseline {
     /// `None` if the policy or the open trial could not be read in time.
-    stored: Option<Arc<Tracer>>,
+    stored: Option<Arc<PreparedPolicy>>,
     /// The objects that are in force without being stored: those of the open trial, and local rules.
     unstored: Changes,
     now: Time,
@@ -36,20 +36,20 @@ impl Baseline {
     /// Reads the policy. `replaced` has the objects that count instead of the stored ones, such as the local rules of this host.
     pub(crate) async fn read(registry: &Registry, replaced: Changes, now: Time) -> Baseline {
         let start = Instant::now();
-        let policy = timeout(TIME_LIMIT, registry.policy()).await;
+        let cached = timeout(TIME_LIMIT, registry.policy()).await;
         let time_left = TIME_LIMIT.saturating_sub(start.elapsed());
 
-        match (policy, registry.open_trial_changes()) {
-            (Ok(Ok(policy)), Ok(mut unstored)) => {
+        match (cached, registry.open_trial_changes()) {
+            (Ok(Ok(cached)), Ok(mut unstored)) => {
                 unstored.extend(replaced);
-                Baseline { stored: Some(Arc::clone(&policy.tracer)), unstored, now, time_left }
+                Baseline { stored: Some(Arc::clone(&cached.policy)), unstored, now, time_left }
             }
             _ => Baseline { stored: None, unstored: replaced, now, time_left },
         }
     }
 
     /// The stored policy, if it was read in time.
-    pub(crate) fn stored(&self) -> Option<Arc<Tracer>> {
+    pub(crate) fn stored(&self) -> Option<Arc<PreparedPolicy>> {
         self.stored.clone()
     }
 

@@ -13,7 +13,7 @@ use appliance_analysis::diagnosis::{UnmetNeeds, host_remarks};
 use appliance_analysis::evaluator::Changes;
 use appliance_analysis::exposure::{Detail, Exposure, HostExposure, Inventory};
 use appliance_analysis::kubernetes::KubernetesAdvice;
-use appliance_analysis::tracer::Tracer;
+use appliance_analysis::tracer::PreparedPolicy;
 use appliance_cluster::data_dir::{left_open, taken_ports};
 use appliance_cluster::peers::entry::Entry;
 use appliance_cluster::records::MemberRecord;
@@ -119,7 +119,7 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
         hosts.push(HostExposure {
             name: member.name.clone(),
             expired_trial: expired.remove(&member.name),
-            nat_addresses: match stored.tracer.visibility(&member.name) {
+            nat_addresses: match stored.policy.visibility(&member.name) {
                 Visibility::Translated(addresses) => addresses.into_iter().collect(),
                 Visibility::Direct(_) | Visibility::Relayed => Vec::new(),
             },
@@ -140,20 +140,20 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
     let has_tables = takes_access(call.query);
     let has_remarks = has_tables || takes_remarks(call.query);
     let status = queries::calculate(move |may_continue| {
-        let changed = (!changes.is_empty()).then(|| stored.tracer.with_changes(changes));
-        let tracer = changed.as_ref().unwrap_or(&stored.tracer);
+        let changed = (!changes.is_empty()).then(|| stored.policy.with_changes(changes));
+        let prepared = changed.as_ref().unwrap_or(&stored.policy);
         let with_trial =
-            (!preview.is_empty() && !on_trial.is_empty()).then(|| stored.tracer.with_changes(on_trial));
+            (!preview.is_empty() && !on_trial.is_empty()).then(|| stored.policy.with_changes(on_trial));
         let policy = Policy {
-            stored: &stored.tracer,
-            before_preview: with_trial.as_ref().unwrap_or(&stored.tracer),
-            changed: tracer,
+            stored: &stored.policy,
+            before_preview: with_trial.as_ref().unwrap_or(&stored.policy),
+            changed: prepared,
             trial: trial.as_ref(),
             preview,
             is_current,
             detail,
             has_tables,
-            needs: has_remarks.then(|| UnmetNeeds::find(tracer)),
+            needs: has_remarks.then(|| UnmetNeeds::find(prepared)),
             port: spec.port,
             time_for_tables: Cell::new(TABLES_TIME_MAX),
             may_continue,
@@ -164,7 +164,7 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
             policy.describe(host, reply);
         }
         let (blocks, more_blocks) =
-            if has_left_open { (Vec::new(), 0) } else { blocks::first(&registry, tracer, &changed_keys)? };
+            if has_left_open { (Vec::new(), 0) } else { blocks::first(&registry, prepared, &changed_keys)? };
         Ok::<_, ApiError>(ExposureStatus {
             revision: stored.revision.0,
             hosts,
@@ -282,11 +282,11 @@ pub(crate) fn members(api: &Api, hosts: &BTreeSet<String>, all: bool) -> Result<
 
 /// The policy that a request is about.
 struct Policy<'a> {
-    stored: &'a Tracer,
+    stored: &'a PreparedPolicy,
     /// The policy with which a preview is compared. It has the open trial, as the first state of a plan has.
-    before_preview: &'a Tracer,
+    before_preview: &'a PreparedPolicy,
     /// The stored policy with the open trial and the preview.
-    changed: &'a Tracer,
+    changed: &'a PreparedPolicy,
     trial: Option<&'a OpenTrial>,
     /// The objects of the request.
     preview: Changes,
@@ -326,12 +326,12 @@ impl Policy<'_> {
         host.ssh_ports = ssh_ports;
         // A host does not enforce the open trial if it has refused it, or has restarted since.
         let has_no_trial = state.as_ref().is_some_and(|state| state.trial.is_none());
-        let tracer = if has_no_trial && self.preview.is_empty() { self.stored } else { self.changed };
-        let with_ports = cluster_ports.and_then(|ports| tracer.with_cluster_ports(&host.name, &ports));
-        let tracer = with_ports.as_ref().unwrap_or(tracer);
+        let policy = if has_no_trial && self.preview.is_empty() { self.stored } else { self.changed };
+        let with_ports = cluster_ports.and_then(|ports| policy.with_cluster_ports(&host.name, &ports));
+        let policy = with_ports.as_ref().unwrap_or(policy);
         let local = local_rules::decode(&local_rules);
-        let with_local = (!local.is_empty()).then(|| tracer.with_changes(local.clone()));
-        let tracer = with_local.as_ref().unwrap_or(tracer);
+        let with_local = (!local.is_empty()).then(|| policy.with_changes(local.clone()));
+        let policy = with_local.as_ref().unwrap_or(policy);
         let inventory = inventory.map(Inventory::bounded).filter(Inventory::has_routes);
         if let Some(inventory) = &inventory
             && matches!(self.detail, Detail::WithRules | Detail::WithTiers)
@@ -342,14 +342,14 @@ impl Policy<'_> {
         }
         host.exposure = match &inventory {
             Some(inventory) if self.preview.is_empty() => {
-                Exposure::new(tracer, &host.name, inventory, self.detail)
+                Exposure::new(policy, &host.name, inventory, self.detail)
             }
             Some(inventory) => {
                 let before = (!local.is_empty()).then(|| self.before_preview.with_changes(local));
                 let before = before.as_ref().unwrap_or(self.before_preview);
-                Exposure::of_change(Some(before), tracer, &host.name, inventory, self.detail)
+                Exposure::of_change(Some(before), policy, &host.name, inventory, self.detail)
             }
-            None => Exposure::of_ports(tracer, &host.name, &services, self.detail),
+            None => Exposure::of_ports(policy, &host.name, &services, self.detail),
         };
 
         // An older node does not say whether it enforces the trial.
@@ -374,19 +374,19 @@ impl Policy<'_> {
         if let Some(inventory) = &inventory
             && state.may_ignore_policy()
         {
-            host.exposure.ignore_policy(tracer, &host.name, inventory, self.detail);
+            host.exposure.ignore_policy(policy, &host.name, inventory, self.detail);
         }
 
         // A preview can replace the rules that these problems are about.
         let drop_problems = std::mem::take(&mut state.drop_problems);
         if self.preview.is_empty() {
             // The host reports a predicted problem only after some seconds.
-            let predicted = inventory.as_ref().map(|own| tracer.predicted_problems(&host.name, &own.network));
-            host.add_drop_problems(tracer, &with_predicted(drop_problems, predicted.unwrap_or_default()));
+            let predicted = inventory.as_ref().map(|own| policy.predicted_problems(&host.name, &own.network));
+            host.add_drop_problems(policy, &with_predicted(drop_problems, predicted.unwrap_or_default()));
         }
         host.set_state(state);
 
-        let table = self.has_tables.then(|| self.table(tracer, host, inventory.as_ref()));
+        let table = self.has_tables.then(|| self.table(policy, host, inventory.as_ref()));
         if let (Some(needs), Some(inventory)) = (&self.needs, &inventory) {
             host.remarks = host_remarks(needs, &host.name, inventory, table.as_ref(), self.port);
         }
@@ -394,7 +394,7 @@ impl Policy<'_> {
 
         if self.has_tables
             && matches!(self.detail, Detail::WithRules)
-            && let Some(protected) = tracer.as_if_protected(&host.name)
+            && let Some(protected) = policy.as_if_protected(&host.name)
         {
             host.future_endpoint =
                 Exposure::of_ports(&protected, &host.name, &[], self.detail).endpoints.pop();
@@ -402,7 +402,12 @@ impl Policy<'_> {
     }
 
     /// Who can reach what on a host. The table has no rows if the rules in its kernel are not known.
-    fn table(&self, tracer: &Tracer, host: &HostExposure, inventory: Option<&Inventory>) -> AccessTable {
+    fn table(
+        &self,
+        policy: &PreparedPolicy,
+        host: &HostExposure,
+        inventory: Option<&Inventory>,
+    ) -> AccessTable {
         let unknown = |cause| AccessTable { rows: Vec::new(), unknown: BTreeSet::from([cause]) };
         let state = host.state();
 
@@ -414,11 +419,11 @@ impl Policy<'_> {
         } else if !has_time() {
             unknown(Unknown::LimitReached)
         } else if state.has_gap(GapKind::Disarmed) || state.has_gap(GapKind::Disabled) {
-            AccessTable::without_enforcement(tracer, &host.name, inventory, &has_time)
+            AccessTable::without_enforcement(policy, &host.name, inventory, &has_time)
         } else if state.may_ignore_policy() || state.has_gap(GapKind::LostChanges) {
             unknown(Unknown::OtherRules)
         } else {
-            AccessTable::new(tracer, &host.name, inventory, &has_time)
+            AccessTable::new(policy, &host.name, inventory, &has_time)
         };
         self.time_for_tables.set(deadline.saturating_duration_since(Instant::now()));
         table

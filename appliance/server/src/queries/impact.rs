@@ -96,7 +96,7 @@ async fn of_trial(api: &Api, call: &Call<'_>, name: String) -> Answer {
 
     if !flows.traffic.flows.is_empty() {
         let stored = api.registry.policy().await?;
-        let after = queries::calculate(move |_| stored.tracer.with_changes(changes)).await?;
+        let after = queries::calculate(move |_| stored.policy.with_changes(changes)).await?;
         flows = traffic::for_response(api, call, flows, after.into()).await?;
     }
     queries::created("Impact", &EmptySpec {}, &TrialImpact { flows })
@@ -166,7 +166,7 @@ impl PreparedChange {
         let wants_plan = wanted_plan(call.query) != WantedPlan::None;
         let members = traffic::members(api)?;
         let calculation = queries::calculate(move |may_continue| {
-            let states = change.states_with(&stored.tracer, Changes::new());
+            let states = change.states_with(&stored.policy, Changes::new());
             let concerned = wants_plan.then(|| {
                 &AccessChange::concerned_hosts(&states.before, &states.after, may_continue) & &members
             });

@@ -48,7 +48,7 @@ pub(super) async fn before_write(api: &Api, call: &Call<'_>, changes: Changes) -
         let stored = api.registry.policy().await?;
         let required = ssh_access::required_trial(api, call, &change.changes)?;
         let risks = queries::calculate(move |may_continue| {
-            let States { before, after } = change.states(&stored.tracer);
+            let States { before, after } = change.states(&stored.policy);
             ssh_access::risks(&before, &after, may_continue)
         });
         status.needs_trial = Some(risks.await?.into_iter().chain(required).collect());
@@ -101,11 +101,11 @@ pub(crate) async fn check_logins(
         let interfaces = host::interfaces().ok_or_else(|| io::Error::other("the interfaces are unknown"))?;
         let network = own_network::read(&reader, &name)?;
         if asks_kernel {
-            access.ask_kernel(&tun_ports, &stored.tracer.with_own_nat(&name, &network))?;
+            access.ask_kernel(&tun_ports, &stored.policy.with_own_nat(&name, &network))?;
         }
 
         let host = LoginHost { name, interfaces, network, report, dns };
-        Ok(host.check(&stored.tracer, change, &access, may_continue))
+        Ok(host.check(&stored.policy, change, &access, may_continue))
     });
     let unreadable =
         |error: io::Error| Status::internal(format!("cannot read the network of this host: {error}"));

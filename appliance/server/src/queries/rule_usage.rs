@@ -8,7 +8,7 @@ use appliance_dataplane::traffic::rule_id;
 use appliance_planner::as_command;
 use appliance_protocol::queries::rule_usage::{PolicyUsage, RuleMatches, RuleUsageStatus};
 use appliance_registry::error::ApiError;
-use appliance_registry::policy_cache::prepared::Prepared;
+use appliance_registry::policy_cache::prepared::CachedPolicy;
 use appliance_registry::stored;
 use appliance_resources::kinds::tier::DEFAULT_TIER_ORDER;
 use appliance_resources::nat::admission;
@@ -61,7 +61,7 @@ struct Answers {
 
 /// What the description of each policy needs.
 struct Context<'a> {
-    stored: &'a Prepared,
+    stored: &'a CachedPolicy,
     /// The node and the labels of each endpoint.
     endpoints: Vec<(&'a str, BTreeMap<&'a str, &'a str>)>,
     reader: &'a Reader,
@@ -91,7 +91,7 @@ pub(crate) async fn rule_usage(api: &Api, call: &Call<'_>, body: &Bytes) -> Answ
 
         let context = Context {
             stored: &stored,
-            endpoints: stored.tracer.endpoint_labels(),
+            endpoints: stored.policy.endpoint_labels(),
             reader: &reader,
             answers: &answers,
             unused_seconds: spec.unused_seconds.unwrap_or(UNUSED_SECONDS),
@@ -101,7 +101,7 @@ pub(crate) async fn rule_usage(api: &Api, call: &Call<'_>, body: &Bytes) -> Answ
             policies: page.filter_map(|policy| describe(policy, &context)).collect(),
             total: policies.len(),
             staged: staged.len(),
-            tiers: stored.tracer.of_kind(Kind::Tier).map(AnyResource::to_value).collect(),
+            tiers: stored.policy.of_kind(Kind::Tier).map(AnyResource::to_value).collect(),
             unknown: answers.unknown,
         }
     });
@@ -147,14 +147,14 @@ fn staged(reader: &Reader) -> Result<Vec<AnyResource>, ApiError> {
 }
 
 /// The policies that fit the filter, in the order in which a packet meets them.
-fn wanted<'a>(stored: &'a Prepared, staged: &'a [AnyResource], spec: &Spec) -> Vec<&'a AnyResource> {
+fn wanted<'a>(stored: &'a CachedPolicy, staged: &'a [AnyResource], spec: &Spec) -> Vec<&'a AnyResource> {
     let mut tiers = BTreeMap::new();
-    for object in stored.tracer.of_kind(Kind::Tier) {
+    for object in stored.policy.of_kind(Kind::Tier) {
         let AnyResource::Tier(tier) = object else { continue };
         tiers.insert(tier.metadata.name.as_str(), tier.spec.order.unwrap_or(DEFAULT_TIER_ORDER));
     }
     let kinds = [Kind::GlobalNetworkPolicy, Kind::NetworkPolicy].into_iter().filter(|_| !spec.only_staged);
-    let all = kinds.flat_map(|kind| stored.tracer.of_kind(kind)).chain(staged);
+    let all = kinds.flat_map(|kind| stored.policy.of_kind(kind)).chain(staged);
     let mut all: Vec<(&AnyResource, &PolicySpec)> =
         all.filter_map(|object| Some((object, object.policy()?))).collect();
     all.retain(|(object, policy)| {
@@ -206,7 +206,7 @@ fn describe(policy: &AnyResource, context: &Context<'_>) -> Option<PolicyUsage> 
 
     // A derived policy has the command and the author of its NatPolicy.
     let nat = admission::source(policy);
-    let written = nat.and_then(|key| stored.tracer.object(&key)).unwrap_or(policy);
+    let written = nat.and_then(|key| stored.policy.object(&key)).unwrap_or(policy);
     let revision =
         reader.get(&Key::from(written.key().path())).ok().flatten().map(|record| record.mod_revision);
     let ends: Option<Vec<_>> = policy.rules().map(|rule| rule.options().expires).collect();

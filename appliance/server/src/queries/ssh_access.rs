@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use appliance_analysis::access::{AccessChange, ChangeScope, Unknown};
 use appliance_analysis::effects::narrowed_behind_forwards;
 use appliance_analysis::evaluator::Changes;
-use appliance_analysis::tracer::Tracer;
+use appliance_analysis::tracer::PreparedPolicy;
 use appliance_planner::protect::SshSearch;
 use appliance_registry::error::ApiError;
 use appliance_registry::write::guard;
@@ -32,7 +32,11 @@ pub(super) fn required_trial(
 }
 
 /// The ways in which a change can cut off SSH or a client of the API, as sentences.
-pub(super) fn risks(before: &Tracer, after: &Tracer, may_continue: &dyn Fn() -> bool) -> Vec<String> {
+pub(super) fn risks(
+    before: &PreparedPolicy,
+    after: &PreparedPolicy,
+    may_continue: &dyn Fn() -> bool,
+) -> Vec<String> {
     let mut risks = Vec::new();
     if !before.of_kind(Kind::ClusterAccess).eq(after.of_kind(Kind::ClusterAccess)) {
         risks.push("it changes who can reach the ports of the cluster".to_owned());
@@ -64,8 +68,8 @@ pub(super) fn risks(before: &Tracer, after: &Tracer, may_continue: &dyn Fn() -> 
 
 /// The hosts whose SSH a client reaches only through a port forward that the change takes away.
 pub(crate) fn hosts_losing_forwards(
-    before: &Tracer,
-    after: &Tracer,
+    before: &PreparedPolicy,
+    after: &PreparedPolicy,
     members: &BTreeMap<String, SshSearch>,
     may_continue: &dyn Fn() -> bool,
 ) -> BTreeSet<String> {
@@ -78,8 +82,8 @@ pub(crate) fn hosts_losing_forwards(
 
 /// Those of the `members` at which the change takes SSH from a client. A host also counts if its comparison reaches a limit.
 pub(crate) fn narrowed_hosts(
-    before: &Tracer,
-    after: &Tracer,
+    before: &PreparedPolicy,
+    after: &PreparedPolicy,
     members: BTreeMap<String, SshSearch>,
     may_continue: &dyn Fn() -> bool,
 ) -> BTreeSet<String> {
@@ -100,8 +104,8 @@ pub(crate) fn narrowed_hosts(
 
 /// The hosts whose SSH depends on rules, grouped by their SSH ports. Only those `members` that were asked have found ports.
 fn hosts_by_ports(
-    before: &Tracer,
-    after: &Tracer,
+    before: &PreparedPolicy,
+    after: &PreparedPolicy,
     members: BTreeMap<String, SshSearch>,
 ) -> BTreeMap<BTreeSet<u16>, BTreeSet<String>> {
     let mut earlier = settings(before);
@@ -125,7 +129,7 @@ fn hosts_by_ports(
     hosts
 }
 
-fn settings(policy: &Tracer) -> BTreeMap<String, Ssh> {
+fn settings(policy: &PreparedPolicy) -> BTreeMap<String, Ssh> {
     let of_host = |object: &AnyResource| match object {
         AnyResource::FelixConfiguration(own) => {
             Some((own.metadata.name.strip_prefix(NODE_PREFIX)?.to_owned(), Ssh::of(own)))

@@ -77,7 +77,7 @@ async fn describe(
     let now = Time::from(OffsetDateTime::now_utc());
 
     let described = queries::calculate(move |may_continue| {
-        let States { before, after } = change.states_with(&stored.tracer, Changes::new());
+        let States { before, after } = change.states_with(&stored.policy, Changes::new());
         if only_concerned {
             let concerned = AccessChange::concerned_hosts(&before, &after, may_continue);
             stopped.unknown.retain(|host, _| concerned.contains(host));

@@ -17,9 +17,9 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let stored = api.registry.policy().await?;
     let revision = stored.revision.0;
     let run = queries::calculate(move |may_continue| {
-        policy_tests::check_size(&stored.tracer, may_continue).map(|()| {
-            let cases = policy_tests::run(&stored.tracer, may_continue).unwrap_or_default();
-            (cases, policy_tests::nat_warnings(&stored.tracer, may_continue))
+        policy_tests::check_size(&stored.policy, may_continue).map(|()| {
+            let cases = policy_tests::run(&stored.policy, may_continue).unwrap_or_default();
+            (cases, policy_tests::nat_warnings(&stored.policy, may_continue))
         })
     });
     let (cases, warnings) = run.await?.map_err(Status::bad_request)?;

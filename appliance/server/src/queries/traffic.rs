@@ -8,7 +8,7 @@ use appliance_agent::questions::ask_nodes::{AskNodes, QUESTION_BYTES_MAX};
 use appliance_agent::services;
 use appliance_agent::traffic::{PendingChange, Reply, Request, SECONDS_KEPT, Subject, TIME_LIMIT};
 use appliance_analysis::diagnosis::{Diagnosis, Inquiry, OpenedPorts};
-use appliance_analysis::tracer::Tracer;
+use appliance_analysis::tracer::PreparedPolicy;
 use appliance_analysis::traffic::{
     Adviser, Filter, Flow, Listening, Names, Observation, PeerGroups, Places, flow_way,
 };
@@ -110,9 +110,9 @@ async fn with_obstacles(
     let advised = Vec::from_iter(
         status.traffic.flows.iter().filter(|flow| is_advised(flow)).take(DIAGNOSED_MAX).cloned(),
     );
-    let tracer = Arc::clone(&stored.tracer);
+    let policy = Arc::clone(&stored.policy);
     let ways =
-        queries::calculate(move |_| Vec::from_iter(advised.iter().map(|flow| flow_way(&tracer, flow))))
+        queries::calculate(move |_| Vec::from_iter(advised.iter().map(|flow| flow_way(&policy, flow))))
             .await?;
 
     let (of_flows, of_port) =
@@ -120,7 +120,7 @@ async fn with_obstacles(
     status.remarks = asked.warnings(&of_port).into_iter().map(|warning| warning.message).collect();
 
     let diagnosed = queries::calculate(move |_| {
-        let diagnosis = Diagnosis { tracer: &stored.tracer, facts: &of_flows };
+        let diagnosis = Diagnosis { policy: &stored.policy, facts: &of_flows };
         for (flow, way) in status.traffic.flows.iter_mut().filter(|flow| is_advised(flow)).zip(&ways) {
             flow.description.obstacle = diagnosis.beside_rules(way);
         }
@@ -145,7 +145,7 @@ pub(super) async fn for_response(
     api: &Api,
     call: &Call<'_>,
     mut status: TrafficStatus,
-    after: Arc<Tracer>,
+    after: Arc<PreparedPolicy>,
 ) -> Result<TrafficStatus, ApiError> {
     if authorise(api, call).is_err() {
         status.traffic.keep_first(0, &|_| false);
@@ -180,7 +180,7 @@ async fn collect(
     let (stored, replies) = tokio::join!(api.registry.policy(), ask(api, hosts, subject));
     let (stored, reader, now) = (stored?, api.registry.reader().clone(), OffsetDateTime::now_utc());
     let status = queries::calculate(move |may_continue| {
-        let (mut status, names) = (TrafficStatus::default(), Names::new(&stored.tracer));
+        let (mut status, names) = (TrafficStatus::default(), Names::new(&stored.policy));
         let mut sent = BTreeMap::new();
         for (host, reply) in replies {
             let Reply::Flows(mut traffic) = reply else {
@@ -202,8 +202,8 @@ async fn collect(
         status.incomplete.extend(sent.into_keys());
 
         let stored = stored.with_bans(&reader, status.traffic.flows.iter().map(|flow| flow.key.source))?;
-        let names = Names::new(&stored.tracer);
-        let adviser = Adviser::new(&stored.tracer, may_continue);
+        let names = Names::new(&stored.policy);
+        let adviser = Adviser::new(&stored.policy, may_continue);
         for flow in &mut status.traffic.flows {
             names.describe(flow, Time::from(now));
             if is_about_stored {
@@ -225,7 +225,7 @@ pub(crate) async fn suggestion(api: &Api, call: &Call<'_>, body: &Bytes) -> Answ
     let mut with_incoming = BTreeSet::new();
     let mut outgoing = spec.outgoing;
     for object in
-        stored.tracer.of_kind(Kind::HostEndpoint).filter(|object| selector.matches(&object.meta().labels))
+        stored.policy.of_kind(Kind::HostEndpoint).filter(|object| selector.matches(&object.meta().labels))
     {
         let AnyResource::HostEndpoint(endpoint) = object else { continue };
         let setting = Outgoing::of(&endpoint.metadata.labels);
@@ -243,7 +243,7 @@ pub(crate) async fn suggestion(api: &Api, call: &Call<'_>, body: &Bytes) -> Answ
         return Err(Status::bad_request(message).into());
     }
 
-    let listening = listening(api, PeerGroups::new(&stored.tracer).with_peers(&hosts, PEERS_MAX));
+    let listening = listening(api, PeerGroups::new(&stored.policy).with_peers(&hosts, PEERS_MAX));
     let (listening, replies) = tokio::join!(listening, ask(api, hosts, Subject::Observation(spec.seconds)));
 
     let mut observations = BTreeMap::new();
@@ -259,7 +259,7 @@ pub(crate) async fn suggestion(api: &Api, call: &Call<'_>, body: &Bytes) -> Answ
     let reader = api.registry.reader().clone();
     let names_places = takes_interfaces(call.query);
     let suggestion = queries::calculate(move |_| {
-        let groups = PeerGroups::new(&stored.tracer);
+        let groups = PeerGroups::new(&stored.policy);
         for (host, observation) in &mut observations {
             groups.complete(host, observation, &listening);
             if !with_incoming.contains(host) {
@@ -269,9 +269,9 @@ pub(crate) async fn suggestion(api: &Api, call: &Call<'_>, body: &Bytes) -> Answ
         }
 
         let stored = stored.with_bans(&reader, observations.values().flat_map(Observation::clients))?;
-        let places = names_places.then(|| Places::new(&stored.tracer));
+        let places = names_places.then(|| Places::new(&stored.policy));
         let suggestion =
-            Suggestion::new(&Names::new(&stored.tracer), &observations, outgoing, places.as_ref());
+            Suggestion::new(&Names::new(&stored.policy), &observations, outgoing, places.as_ref());
         Ok::<_, ApiError>(Suggestion { unknown, ..suggestion })
     });
     let mut suggestion = suggestion.await??;

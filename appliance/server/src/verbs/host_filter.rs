@@ -2,7 +2,7 @@
 //!
 //! A rule is judged by the labels that the host has now. An unprotected host counts as protected, so its history has the rules that wait for it.
 
-use appliance_analysis::tracer::{KINDS, Tracer};
+use appliance_analysis::tracer::{KINDS, PreparedPolicy};
 use appliance_dataplane::policy::relevance::Relevance;
 use appliance_registry::stored;
 use appliance_resources::{AnyResource, Kind, Labels, ResourceKey, RevisionSpec, Selector, protection};
@@ -21,10 +21,10 @@ pub(super) struct HostFilter<'a> {
 impl<'a> HostFilter<'a> {
     pub(super) fn new(
         name: &'a str,
-        tracer: &'a Tracer,
+        prepared: &'a PreparedPolicy,
         future_endpoint: Option<&'a AnyResource>,
     ) -> HostFilter<'a> {
-        let objects = KINDS.into_iter().flat_map(|kind| tracer.of_kind(kind)).chain(future_endpoint);
+        let objects = KINDS.into_iter().flat_map(|kind| prepared.of_kind(kind)).chain(future_endpoint);
         let objects = Vec::from_iter(objects);
         let labels = objects.iter().filter_map(|object| match object {
             AnyResource::HostEndpoint(endpoint) if endpoint.spec.node == name => {

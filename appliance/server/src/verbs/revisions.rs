@@ -121,9 +121,9 @@ async fn page(registry: &Registry, options: &ListOptions) -> Result<(ListMetadat
     let before =
         options.next.as_ref().and_then(|token| token.after.parse().ok()).map_or(newest.next(), Revision);
     let limit = options.limit.unwrap_or(usize::MAX);
-    let policy = if options.host.is_some() { registry.policy().await? } else { Arc::default() };
-    let endpoint = options.host.as_ref().and_then(|name| policy.tracer.future_endpoint(name));
-    let host = options.host.as_ref().map(|name| HostFilter::new(name, &policy.tracer, endpoint.as_ref()));
+    let cached = if options.host.is_some() { registry.policy().await? } else { Arc::default() };
+    let endpoint = options.host.as_ref().and_then(|name| cached.policy.future_endpoint(name));
+    let host = options.host.as_ref().map(|name| HostFilter::new(name, &cached.policy, endpoint.as_ref()));
     let needs_commands = options.commands || !options.search.is_empty();
     let needs_change = needs_commands || host.is_some();
 

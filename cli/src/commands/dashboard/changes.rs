@@ -2,7 +2,7 @@
 
 use appliance_planner::as_command::{self, Line};
 use appliance_planner::facts::Facts;
-use appliance_planner::plan::{Operation, Plan, Step};
+use appliance_planner::plan::{ObjectPlan, Operation, Step};
 use appliance_planner::rollback::Rollback;
 use appliance_resources::packet::origin::Reference;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Revision, RevisionSpec, Unknown, yaml};
@@ -93,7 +93,7 @@ pub(super) async fn impact(client: &Client, writes: Writes) -> Result<Value, Cli
     Ok(response.get_mut("status").map(Value::take).unwrap_or_default())
 }
 
-pub(super) fn writes(plan: &Plan) -> Writes {
+pub(super) fn writes(plan: &ObjectPlan) -> Writes {
     let write = |step: &Step| match &step.operation {
         Operation::Put(object) => (step.key.clone(), Some(object.to_value())),
         _ => (step.key.clone(), None),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use appliance_planner::facts::Facts;
-use appliance_planner::plan::{Operation, Plan};
+use appliance_planner::plan::{ObjectPlan, Operation};
 use appliance_planner::protect::{Protect, SshSearch};
 use appliance_planner::request::{Defaults, Need, Request};
 use appliance_planner::source::Source;
@@ -149,7 +149,7 @@ pub(super) fn shared_ports_warning(spec: &CommandSpec) -> Option<CommandWarning>
 }
 
 /// The node checks only the objects that a transaction has.
-fn check_open_trial(plan: &Plan, source: &dyn Source) -> Result<(), String> {
+fn check_open_trial(plan: &ObjectPlan, source: &dyn Source) -> Result<(), String> {
     let mut unchanged =
         plan.steps().iter().filter(|step| matches!(step.operation, Operation::Keep(_) | Operation::Read));
     match unchanged.find(|step| source.on_trial().contains_key(&step.key)) {
@@ -186,7 +186,7 @@ async fn ask_hosts(
 }
 
 /// The changes of a plan. Each requires the version that was read.
-pub(super) fn changes(plan: &Plan) -> Vec<Change> {
+pub(super) fn changes(plan: &ObjectPlan) -> Vec<Change> {
     let mut changes = Vec::new();
     for step in plan.changes() {
         let (key, version) = (step.key.clone(), step.version.to_string());

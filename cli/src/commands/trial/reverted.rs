@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use appliance_protocol::queries::plan::AccessPlan;
+use appliance_protocol::queries::plan::Plan;
 use appliance_resources::{Kind, ResourceKey};
 use tokio::time::timeout;
 
@@ -35,7 +35,7 @@ pub(super) async fn print(env: &mut Environment, client: &Client, trial: &str) {
 }
 
 /// The plan that the trial would have if it began again. Its earlier state is the one that is in force.
-async fn plan_of(client: &Client, trial: &str) -> Option<AccessPlan> {
+async fn plan_of(client: &Client, trial: &str) -> Option<Plan> {
     let stored =
         client.get_without_retry(&object_path(&ResourceKey::global(Kind::Trial, trial))).await.ok()?;
     let State { spec, .. } = State::read(&stored);

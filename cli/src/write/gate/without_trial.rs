@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use appliance_protocol::admin_plan::{AdminChange, AdminPlan};
 use appliance_protocol::queries::login_check::{LoginCheck, Risk};
-use appliance_protocol::queries::plan::AccessPlan;
+use appliance_protocol::queries::plan::Plan;
 use appliance_resources::command::{CommandWarning, WarningReason};
 use appliance_resources::{FailureCause, Message};
 use serde_json::json;
@@ -79,7 +79,7 @@ impl Untried {
         };
         plan::add_programs(client, &mut answer.plan);
         if reports_later && !answer.plan.takes_access() {
-            answer.plan = AccessPlan::default();
+            answer.plan = Plan::default();
         }
         Untried::shown(env, session, answer)
     }
@@ -168,7 +168,7 @@ impl Untried {
 pub(crate) fn ask_if_access_is_lost(
     env: &mut Environment,
     client: &Client,
-    plan: &AccessPlan,
+    plan: &Plan,
 ) -> Result<(), CommandError> {
     if can_take_access(plan) && Session::of(env, client).is_terminal {
         ask(env, TAKES_ACCESS)?;
@@ -177,7 +177,7 @@ pub(crate) fn ask_if_access_is_lost(
 }
 
 /// A row that the plan omits can take access away too.
-fn can_take_access(plan: &AccessPlan) -> bool {
+fn can_take_access(plan: &Plan) -> bool {
     plan.takes_access() || !plan.has_all_rows()
 }
 
@@ -190,7 +190,7 @@ pub(super) fn ask(env: &mut Environment, danger: &str) -> Result<(), CommandErro
 }
 
 /// Prints the tables on a screen, and otherwise one warning for each of the first rows.
-fn show(env: &mut Environment, plan: AccessPlan) {
+fn show(env: &mut Environment, plan: Plan) {
     if env.console.screen().is_none() {
         return env.console.warn_of(&consequences::warnings(&plan));
     }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use appliance_analysis::tracer::{Member, Peer, Question, Tracer};
+use appliance_analysis::tracer::{Member, Peer, PreparedPolicy, Question};
 use appliance_resources::packet::stage::InterfaceSide;
 use appliance_resources::packet::{Message, Packet, Path};
 use appliance_resources::rule::verdict::Verdict;
@@ -18,7 +18,7 @@ use crate::recorded::Scenario;
 /// The questions about one scenario.
 pub(crate) struct Traces<'a> {
     scenario: &'a Scenario,
-    tracer: Tracer,
+    policy: PreparedPolicy,
 }
 
 /// What the host reports about its interfaces.
@@ -36,8 +36,8 @@ impl Traces<'_> {
             always_open: scenario.host.always_open.clone(),
             ..Member::default()
         };
-        let tracer = Tracer::new(scenario.objects.clone(), &reported(scenario), vec![member]);
-        Traces { scenario, tracer: tracer.at(NOW).unwrap_or(tracer) }
+        let policy = PreparedPolicy::new(scenario.objects.clone(), &reported(scenario), vec![member]);
+        Traces { scenario, policy: policy.at(NOW).unwrap_or(policy) }
     }
 
     /// Whether the host allows the connection of this packet. `None` if the addresses alone do not lead to its path.
@@ -67,7 +67,7 @@ impl Traces<'_> {
             translated_to: packet.translated_to,
         };
         // An interface without any endpoint and address is an error.
-        let answer = self.tracer.answer(&question).ok().filter(|_| is_usual)?;
+        let answer = self.policy.answer(&question).ok().filter(|_| is_usual)?;
         let own = |half: &&appliance_analysis::tracer::Half| half.node == self.scenario.host.name;
         answer.verdict?;
         Some(answer.halves.iter().filter(own).all(|half| half.verdict == Verdict::Allow))

@@ -15,7 +15,7 @@ use super::inventory::Inventory;
 use super::row::Way;
 use super::search::HostSearch;
 use super::state::State;
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 
 /// A bridge for containers, one for virtual machines, and the interface of a pod. Their programs can start later than the node.
 const FUTURE_INTERFACES: [&str; 3] = ["docker0", "virbr0", "cali0"];
@@ -35,8 +35,8 @@ impl<'a> AnyNetwork<'a> {
     }
 
     /// The host with this policy, for clients that are not blocked.
-    pub(crate) fn state<'s>(&'s self, tracer: &'s Tracer) -> State<'s> {
-        State::new(tracer, self.host, &self.inventory.network).without_own_nat().without_blocks()
+    pub(crate) fn state<'s>(&'s self, policy: &'s PreparedPolicy) -> State<'s> {
+        State::new(policy, self.host, &self.inventory.network).without_own_nat().without_blocks()
     }
 
     /// Calls `visit` with one packet of each cell in which the states can differ. Returns whether the search has reached no limit.

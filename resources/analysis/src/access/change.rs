@@ -17,7 +17,7 @@ use super::row::{Access, AccessRow, ChangedRow, Target, Unknown, Way};
 use super::search::HostSearch;
 use super::state::State;
 use crate::evaluator::Changes;
-use crate::tracer::{Comparison, Tracer};
+use crate::tracer::{Comparison, PreparedPolicy};
 
 /// The effect of a change on new connections.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,8 +65,8 @@ enum Content {
 impl AccessChange {
     /// Compares two states of a cluster. Once `may_continue` returns false, the remaining hosts get [`Unknown::LimitReached`].
     pub fn new(
-        before: &Tracer,
-        after: &Tracer,
+        before: &PreparedPolicy,
+        after: &PreparedPolicy,
         scope: &ChangeScope,
         may_continue: &dyn Fn() -> bool,
     ) -> AccessChange {
@@ -86,8 +86,8 @@ impl AccessChange {
 
     /// The hosts at which a row can differ. Once `may_continue` returns false, all remaining hosts count.
     pub fn concerned_hosts(
-        before: &Tracer,
-        after: &Tracer,
+        before: &PreparedPolicy,
+        after: &PreparedPolicy,
         may_continue: &dyn Fn() -> bool,
     ) -> BTreeSet<String> {
         let search = ClusterSearch {
@@ -106,7 +106,7 @@ impl AccessChange {
 impl ChangeScope {
     fn compare(
         &self,
-        states: [&Tracer; 2],
+        states: [&PreparedPolicy; 2],
         hosts: &[&str],
         may_continue: &dyn Fn() -> bool,
     ) -> Vec<HostGroup> {

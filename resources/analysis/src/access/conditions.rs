@@ -238,7 +238,7 @@ impl Collector<'_> {
 
             for (key, set) in own {
                 let addresses = Addresses(Arc::new([Arc::clone(set)]));
-                if let Some(list) = state.tracer.object(key).and_then(|block| block.meta().labels.get(LIST)) {
+                if let Some(list) = state.policy.object(key).and_then(|block| block.meta().labels.get(LIST)) {
                     self.sets.name(&addresses, Some(position), || Group::named(&format!("list {list}")));
                 }
                 conditions.push(self.with_end(Ranges::all(), SOURCE, &addresses));

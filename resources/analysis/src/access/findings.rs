@@ -14,7 +14,7 @@ use super::peers::{Addresses, Peers};
 use super::ports::{Ports, has_most_protocols};
 use super::row::Way;
 use super::search::HostSearch;
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 
 /// Connections for which a judge has returned one result.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,7 +32,7 @@ pub(crate) struct Found<T> {
 /// The states are those before and after a change, and perhaps a third one with all stated policies. The hosts whose search has reached
 /// a limit have no result.
 pub(crate) fn search_hosts<R>(
-    states: &[&Tracer],
+    states: &[&PreparedPolicy],
     hosts: &[&str],
     is_stated: &dyn Fn(&ResourceKey) -> bool,
     may_continue: &dyn Fn() -> bool,

@@ -20,7 +20,7 @@ use super::row::Way;
 use super::search::HostSearch;
 use super::state::State;
 use crate::evaluator::{Dimension, Region, Rule};
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 
 /// Chooses the packets to judge for the states before and after a change. `None` if no packet can gain anything.
 type FocusOf<'a> = &'a dyn Fn(&[State<'_>; 2]) -> Option<Focus>;
@@ -37,20 +37,20 @@ pub(crate) struct Gains {
 }
 
 impl Gains {
-    pub(crate) fn new(tracers: [&Tracer; 2], host: &str, present: &HostNetwork) -> Gains {
-        Gains::search(tracers, host, present, &Focus::on_opening)
+    pub(crate) fn new(policies: [&PreparedPolicy; 2], host: &str, present: &HostNetwork) -> Gains {
+        Gains::search(policies, host, present, &Focus::on_opening)
     }
 
     /// The gains at some TCP ports, and perhaps at others. Rules for other ports cannot make this search reach its limit.
     pub(crate) fn at_tcp_ports(
-        tracers: [&Tracer; 2],
+        policies: [&PreparedPolicy; 2],
         host: &str,
         present: &HostNetwork,
         ports: &BTreeSet<u16>,
     ) -> Gains {
         let on_ports = || Focus::on_ports(ports.iter().map(|port| (TCP, *port)));
 
-        Gains::search(tracers, host, present, &|states| Focus::on_opening(states).map(|_| on_ports()))
+        Gains::search(policies, host, present, &|states| Focus::on_opening(states).map(|_| on_ports()))
     }
 
     /// The ports at which some client gains access, for each way that has such ports.
@@ -58,11 +58,16 @@ impl Gains {
         self.numbers.iter().map(|(way, numbers)| (*way, Ports::list(numbers)))
     }
 
-    fn search(tracers: [&Tracer; 2], host: &str, present: &HostNetwork, focus: FocusOf<'_>) -> Gains {
+    fn search(
+        policies: [&PreparedPolicy; 2],
+        host: &str,
+        present: &HostNetwork,
+        focus: FocusOf<'_>,
+    ) -> Gains {
         let mut gains = Gains::default();
 
         let anywhere = AnyNetwork::new(host, present);
-        let states = tracers.map(|tracer| anywhere.state(tracer));
+        let states = policies.map(|policy| anywhere.state(policy));
         if let Some(focus) = focus(&states) {
             gains.add(&anywhere.search(&states, &focus), &Way::ALL);
             gains.add_dialled(&states);
@@ -70,9 +75,9 @@ impl Gains {
 
         // The path of a translated packet depends on the addresses and routes. While the host lacks these, our own NAT
         // and the addresses of the endpoints are already known.
-        gains.add_translated(tracers, host, present, focus);
-        let interfaces = tracers.iter().flat_map(|tracer| tracer.evaluator_of(host).policed_interfaces());
-        gains.add_translated(tracers, host, &assumed_network(interfaces.collect()), focus);
+        gains.add_translated(policies, host, present, focus);
+        let interfaces = policies.iter().flat_map(|policy| policy.evaluator_of(host).policed_interfaces());
+        gains.add_translated(policies, host, &assumed_network(interfaces.collect()), focus);
 
         gains
     }
@@ -100,13 +105,13 @@ impl Gains {
 
     fn add_translated(
         &mut self,
-        tracers: [&Tracer; 2],
+        policies: [&PreparedPolicy; 2],
         host: &str,
         network: &HostNetwork,
         focus: FocusOf<'_>,
     ) {
         let inventory = Inventory { network: forwarding_all(network), ..Inventory::default() };
-        let states = tracers.map(|tracer| State::new(tracer, host, &inventory.network).without_blocks());
+        let states = policies.map(|policy| State::new(policy, host, &inventory.network).without_blocks());
 
         if states.iter().any(|state| !state.network.nat.is_empty())
             && let Some(focus) = focus(&states)

@@ -14,12 +14,12 @@ use super::inventory::Inventory;
 use super::links::Links;
 use super::search::HostSearch;
 use super::state::State;
-use crate::tracer::{HostOutline, Tracer};
+use crate::tracer::{HostOutline, PreparedPolicy};
 
 /// A search of several hosts in several states of the policy.
 pub(super) struct ClusterSearch<'a> {
     /// The states before and after a change, and perhaps further ones.
-    pub(super) states: &'a [&'a Tracer],
+    pub(super) states: &'a [&'a PreparedPolicy],
     pub(super) inventories: &'a BTreeMap<String, Inventory>,
     /// Whether blocks count if they differ between the states. Equal blocks never count.
     pub(super) compares_blocks: bool,
@@ -160,7 +160,7 @@ impl<'a> ClusterSearch<'a> {
     }
 
     fn states_of<'n>(&'n self, host: &str, network: &'n HostNetwork) -> Vec<State<'n>> {
-        let states = Vec::from_iter(self.states.iter().map(|tracer| State::new(tracer, host, network)));
+        let states = Vec::from_iter(self.states.iter().map(|policy| State::new(policy, host, network)));
 
         match &states[..] {
             [before, after]

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ports::port_number;
 use super::row::Unknown;
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 
 /// Upper limit for the listening ports of a host.
 pub(crate) const SERVICES_MAX: usize = 250;
@@ -63,8 +63,8 @@ pub struct Inventory {
 
 impl Inventory {
     /// The same host with the NAT that the policy gives to it.
-    pub(crate) fn with_own_nat(&self, tracer: &Tracer, node: &str) -> Cow<'_, Inventory> {
-        match tracer.with_own_nat(node, &self.network) {
+    pub(crate) fn with_own_nat(&self, policy: &PreparedPolicy, node: &str) -> Cow<'_, Inventory> {
+        match policy.with_own_nat(node, &self.network) {
             Cow::Borrowed(_) => Cow::Borrowed(self),
             Cow::Owned(network) => Cow::Owned(Inventory { network, ..self.clone() }),
         }
@@ -118,7 +118,7 @@ impl Inventory {
 
     /// The inventory that a host has sent, or else what the cluster knows or must assume about the host.
     pub(super) fn best<'a>(
-        states: &[&Tracer],
+        states: &[&PreparedPolicy],
         host: &str,
         sent: Option<&'a Inventory>,
     ) -> Cow<'a, Inventory> {
@@ -142,7 +142,7 @@ impl Inventory {
 
     /// The network that a host has sent or stored, if it has routes.
     pub(super) fn known_network<'a>(
-        states: &[&'a Tracer],
+        states: &[&'a PreparedPolicy],
         host: &str,
         sent: Option<&'a Inventory>,
     ) -> Option<&'a HostNetwork> {

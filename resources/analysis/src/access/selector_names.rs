@@ -9,34 +9,34 @@ use appliance_resources::{AnyResource, EntityRule, Kind};
 use super::conditions::Collector;
 use super::peers::Group;
 use crate::evaluator::{Addresses, PlacedRule};
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 
 impl Collector<'_> {
     pub(super) fn name_selectors(&mut self, state: usize, placed: &PlacedRule<'_>) {
-        let tracer = self.states[state].tracer;
+        let policy = self.states[state].policy;
         for (end, [selected, excluded]) in placed.rule.selected_sets().into_iter().enumerate() {
             let stored = || {
-                let rule = tracer.object(placed.policy)?.rules_for(placed.direction).get(placed.index)?;
+                let rule = policy.object(placed.policy)?.rules_for(placed.direction).get(placed.index)?;
                 Some([&rule.source, &rule.destination][end])
             };
 
             if let Some(addresses) = selected {
-                let name = || stored().map(|entity| selection_text(tracer, entity, excluded.is_none()));
-                self.sets.name(addresses, Some(state), || selector_label(tracer, name(), addresses));
+                let name = || stored().map(|entity| selection_text(policy, entity, excluded.is_none()));
+                self.sets.name(addresses, Some(state), || selector_label(policy, name(), addresses));
             }
             if let Some(addresses) = excluded {
                 let name = || stored().map(|entity| selector_text(&entity.not_selector));
-                self.sets.name(addresses, Some(state), || selector_label(tracer, name(), addresses));
+                self.sets.name(addresses, Some(state), || selector_label(policy, name(), addresses));
             }
         }
     }
 }
 
 /// The selectors of one end of a rule, as a command has them.
-fn selection_text(tracer: &Tracer, entity: &EntityRule, has_exception: bool) -> String {
+fn selection_text(policy: &PreparedPolicy, entity: &EntityRule, has_exception: bool) -> String {
     let is_plain = entity.not_selector.is_empty() && !entity.selector.contains('(');
     if is_plain && entity.selector.contains(SITES) {
-        let text = |term| site_text(tracer, term).unwrap_or_else(|| selector_text(term));
+        let text = |term| site_text(policy, term).unwrap_or_else(|| selector_text(term));
         return Vec::from_iter(entity.selector.split(" || ").map(text)).join(" or ");
     }
 
@@ -51,21 +51,21 @@ fn selection_text(tracer: &Tracer, entity: &EntityRule, has_exception: bool) -> 
 }
 
 /// `site-of:web1`, if the selector is that of the set with the sites of some hosts.
-fn site_text(tracer: &Tracer, selector: &str) -> Option<String> {
+fn site_text(policy: &PreparedPolicy, selector: &str) -> Option<String> {
     let name = selector.strip_prefix(SITES)?.strip_prefix(" == '")?.strip_suffix('\'')?;
-    let mut sets = tracer.of_kind(Kind::GlobalNetworkSet).map(AnyResource::meta);
+    let mut sets = policy.of_kind(Kind::GlobalNetworkSet).map(AnyResource::meta);
     let set = sets.find(|set| set.labels.get(SITES).is_some_and(|value| value == name))?;
 
     Some(format!("site-of:{}", selector_text(set.annotations.get(SITES_OF)?)))
 }
 
 /// Only a label gets the number of its hosts. The name of a host or a list has no equals sign, and that of a site has a colon.
-fn selector_label(tracer: &Tracer, name: Option<String>, addresses: &Addresses) -> Group {
+fn selector_label(policy: &PreparedPolicy, name: Option<String>, addresses: &Addresses) -> Group {
     let mut hosts = BTreeSet::new();
     if name.as_ref().is_some_and(|name| name.contains('=') && !name.contains(':')) {
-        for (key, object) in tracer.objects().of_kind(Kind::HostEndpoint) {
+        for (key, object) in policy.objects().of_kind(Kind::HostEndpoint) {
             if let AnyResource::HostEndpoint(endpoint) = object
-                && let Some(own) = tracer.objects().addresses(key)
+                && let Some(own) = policy.objects().addresses(key)
                 && !endpoint.spec.expected_ips.is_empty()
                 && addresses.has_set(own)
             {

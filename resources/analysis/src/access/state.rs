@@ -17,12 +17,12 @@ use appliance_resources::{Action, Kind, ResourceKey, nat};
 use super::decision::{Cause, DecidingRule, Decision, Outcome, Translation};
 use super::nat_index::NatIndex;
 use crate::evaluator::{Evaluator, Explanation, OwnTranslation, Reason, RuleResult};
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 use crate::words::Author;
 
 /// One host in one state of the policy.
 pub(crate) struct State<'a> {
-    pub(crate) tracer: &'a Tracer,
+    pub(crate) policy: &'a PreparedPolicy,
     pub(crate) evaluator: Evaluator,
     /// The network with the NAT that the policy gives to the host.
     pub(crate) network: Cow<'a, HostNetwork>,
@@ -31,11 +31,11 @@ pub(crate) struct State<'a> {
 }
 
 impl<'a> State<'a> {
-    pub(crate) fn new(tracer: &'a Tracer, host: &str, network: &'a HostNetwork) -> State<'a> {
-        let evaluator = tracer.evaluator_in(host, network).with_kernel_forwarding();
-        let network = tracer.with_own_nat(host, network);
+    pub(crate) fn new(policy: &'a PreparedPolicy, host: &str, network: &'a HostNetwork) -> State<'a> {
+        let evaluator = policy.evaluator_in(host, network).with_kernel_forwarding();
+        let network = policy.with_own_nat(host, network);
 
-        State { tracer, evaluator, nat: NatIndex::new(&network.nat), network, is_enforced: true }
+        State { policy, evaluator, nat: NatIndex::new(&network.nat), network, is_enforced: true }
     }
 
     /// The same for clients that are not blocked.
@@ -277,9 +277,9 @@ impl<'a> State<'a> {
     }
 
     fn deciding_rule(&self, key: &ResourceKey, rule: RuleResult) -> DecidingRule {
-        let object = self.tracer.object(key);
+        let object = self.policy.object(key);
         let policy = key.into();
-        let title = self.tracer.objects().title(key).map(str::to_owned);
+        let title = self.policy.objects().title(key).map(str::to_owned);
         let has_number = title.is_none() && Author::of(&policy) != Author::Protect;
 
         DecidingRule {

@@ -9,7 +9,7 @@ use super::inventory::Inventory;
 use super::row::{AccessRow, Connection, Share, Unknown, Way};
 use super::search::HostSearch;
 use super::state::State;
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 
 /// Who can reach what on one host, apart from the blocked addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,7 +25,7 @@ pub struct AccessTable {
 impl AccessTable {
     /// The table of a host that enforces the policy. Without an inventory, the stored description of its network counts.
     pub fn new(
-        policy: &Tracer,
+        policy: &PreparedPolicy,
         host: &str,
         inventory: Option<&Inventory>,
         may_continue: &dyn Fn() -> bool,
@@ -37,7 +37,7 @@ impl AccessTable {
 
     /// The table of a host whose kernel does not have our rules.
     pub fn without_enforcement(
-        policy: &Tracer,
+        policy: &PreparedPolicy,
         host: &str,
         inventory: Option<&Inventory>,
         may_continue: &dyn Fn() -> bool,

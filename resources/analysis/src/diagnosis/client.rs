@@ -68,9 +68,9 @@ impl<'a> Diagnosis<'a> {
         let has_block = |host: &&str| {
             blocked.blocks.iter().any(|block| block.host.as_ref().is_none_or(|only| only == host))
         };
-        let hosts = self.tracer.hosts().filter(has_block);
+        let hosts = self.policy.hosts().filter(has_block);
 
-        block_gap(&[client], hosts.filter_map(|host| Some((host, self.tracer.network(host)?))))
+        block_gap(&[client], hosts.filter_map(|host| Some((host, self.policy.network(host)?))))
     }
 
     fn on_host(&self, client: IpAddr, host: &str, facts: &'a HostFacts) -> Vec<Message> {
@@ -116,7 +116,7 @@ impl<'a> Diagnosis<'a> {
         let is_in_ban = |port: u16| {
             ban.ports().is_empty() || ban.ports().iter().any(|(first, last)| (*first..=*last).contains(&port))
         };
-        let published = self.tracer.network(host).into_iter().flat_map(HostNetwork::published);
+        let published = self.policy.network(host).into_iter().flat_map(HostNetwork::published);
         let missed = published.filter(|one| {
             let has_banned_target = ban.hook == BanHook::Forward && is_in_ban(one.target_port);
             one.target.is_some() && is_in_ban(one.port) && !has_banned_target
@@ -146,7 +146,7 @@ impl<'a> Diagnosis<'a> {
     fn meets_client(&self, ban: &ForeignBan, host: &str, client: IpAddr) -> bool {
         let any_server = Family::of_address(client).unspecified();
         let arriving =
-            self.tracer.network(host).map(|network| network.arriving(client, any_server)).unwrap_or_default();
+            self.policy.network(host).map(|network| network.arriving(client, any_server)).unwrap_or_default();
 
         arriving.is_empty() || arriving.iter().any(|interface| ban.applies_on(interface, client))
     }

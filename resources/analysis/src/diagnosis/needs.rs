@@ -18,7 +18,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use crate::exposure::PortRemark;
-use crate::tracer::{PacketAt, Peer, Question, Tracer};
+use crate::tracer::{PacketAt, Peer, PreparedPolicy, Question};
 use crate::traffic::is_public;
 use crate::words::{self, Author};
 
@@ -84,8 +84,8 @@ struct Search<'a> {
 
 impl<'a> UnmetNeeds<'a> {
     /// Compares the rules of commands with the networks that the hosts have reported.
-    pub fn find(tracer: &'a Tracer) -> UnmetNeeds<'a> {
-        let networks = tracer.hosts().map(|host| (host, tracer.network(host))).collect();
+    pub fn find(prepared: &'a PreparedPolicy) -> UnmetNeeds<'a> {
+        let networks = prepared.hosts().map(|host| (host, prepared.network(host))).collect();
         let mut search = Search { networks, lacking: BTreeMap::new(), found: Vec::new() };
 
         let mut hosts_of_nat: BTreeMap<(&String, Need), (&Nat, BTreeSet<&str>)> = BTreeMap::new();
@@ -97,12 +97,12 @@ impl<'a> UnmetNeeds<'a> {
             }
         }
         for ((name, need), (nat, hosts)) in hosts_of_nat {
-            if let Some(object) = tracer.object(&ResourceKey::global(Kind::NatPolicy, name)) {
+            if let Some(object) = prepared.object(&ResourceKey::global(Kind::NatPolicy, name)) {
                 search.add(object, Some(nat), need, &hosts);
             }
         }
 
-        let policies = tracer.of_kind(Kind::GlobalNetworkPolicy).filter(|policy| !policy.meta().is_derived);
+        let policies = prepared.of_kind(Kind::GlobalNetworkPolicy).filter(|policy| !policy.meta().is_derived);
         let with_needs =
             policies.flat_map(|policy| needs_of_policy(policy).into_iter().map(move |need| (policy, need)));
         let mut compared = 0;
@@ -114,7 +114,7 @@ impl<'a> UnmetNeeds<'a> {
                     policy.policy().and_then(|spec| spec.selector.parse::<Selector>().ok())
             {
                 compared += 1;
-                search.add(policy, None, need, &tracer.hosts_selected_by(&selector));
+                search.add(policy, None, need, &prepared.hosts_selected_by(&selector));
             }
         }
         UnmetNeeds(search.found)

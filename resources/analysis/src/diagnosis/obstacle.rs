@@ -13,13 +13,13 @@ use appliance_resources::packet::stage::InterfaceSide;
 
 use super::facts::{Facts, HostFacts};
 use super::sockets::{Unserved, has_address, server_of};
-use crate::tracer::{PacketAt, Tracer};
+use crate::tracer::{PacketAt, PreparedPolicy};
 use crate::traffic::{Flow, Names};
 
 /// The policy of the cluster, and what its hosts have just answered.
 pub struct Diagnosis<'a> {
     /// The policy.
-    pub tracer: &'a Tracer,
+    pub policy: &'a PreparedPolicy,
     /// The answers to an [`Inquiry`](super::Inquiry).
     pub facts: &'a Facts,
 }
@@ -71,7 +71,7 @@ impl<'a> Diagnosis<'a> {
     /// What the operator can do about an obstacle.
     pub(super) fn advice(&self, Obstacle { at, cause }: &Obstacle<'_>) -> Option<Message> {
         let is_ban = |by: &ForeignDrop| by.program.as_deref().is_some_and(bans_clients);
-        let for_drop = |by| self.tracer.advice_for_drop(&at.host, &at.packet, by);
+        let for_drop = |by| self.policy.advice_for_drop(&at.host, &at.packet, by);
 
         match cause {
             Cause::Ban(by) | Cause::Dropped { by, .. } if is_ban(by) => {
@@ -96,13 +96,13 @@ impl<'a> Diagnosis<'a> {
 
         match &flow.decision.foreign {
             Some(by) => Cause::Dropped { by, seconds_ago },
-            None => Cause::OverLimit { why: Names::new(self.tracer).why(flow), seconds_ago },
+            None => Cause::OverLimit { why: Names::new(self.policy).why(flow), seconds_ago },
         }
     }
 
     fn filter(&self, at: &PacketAt) -> Option<Cause<'a>> {
         let PacketAt { host, packet } = at;
-        if let Some(by) = self.tracer.foreign_drop(host, packet) {
+        if let Some(by) = self.policy.foreign_drop(host, packet) {
             return Some(Cause::ChainPolicy(by));
         }
 
@@ -118,14 +118,14 @@ impl<'a> Diagnosis<'a> {
         let mut observed = facts.drop_problems.iter().filter(|problem| !problem.is_predicted).peekable();
         observed.peek()?;
 
-        let named = self.tracer.evaluator(host).named_connections(packet)?;
+        let named = self.policy.evaluator(host).named_connections(packet)?;
         let problem = observed.find(|problem| problem.connections == named)?;
         Some(Cause::SameRule { by: &problem.by, names_port: named.port.is_some() })
     }
 
     fn ban(&self, PacketAt { host, packet }: &PacketAt, facts: &'a HostFacts) -> Option<Cause<'a>> {
         let unknown = HostNetwork::default();
-        let network = self.tracer.network(host).unwrap_or(&unknown);
+        let network = self.policy.network(host).unwrap_or(&unknown);
 
         let ban = facts.bans.get(&packet.source.ip())?.iter().find(|ban| ban.stops(packet, network))?;
         Some(Cause::Ban(&ban.by))
@@ -134,7 +134,7 @@ impl<'a> Diagnosis<'a> {
     fn unserved(&self, PacketAt { host, packet }: &PacketAt) -> Option<Unserved<'a>> {
         let server = server_of(packet)?;
         let listeners = self.facts.get(host)?.listeners.as_ref()?;
-        let network = self.tracer.network(host);
+        let network = self.policy.network(host);
 
         // A program can read a broadcast from a packet socket, as a DHCP server does.
         if server.ip().is_multicast() || network.is_some_and(|network| network.is_group(server.ip())) {

@@ -17,7 +17,7 @@ use super::needs::UnmetNeeds;
 use super::sockets::{Unserved, has_address, has_sockets};
 use crate::access::{AccessRow, AccessTable, Cause, Inventory, Ports, Way};
 use crate::exposure::PortRemark;
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 
 /// A warning must not make a command wait for a whole fleet, so only so many hosts are asked for their sockets.
 const HOSTS_MAX: usize = 8;
@@ -36,7 +36,7 @@ struct OpenedPort {
 impl OpenedPorts {
     /// The ports that these policies open. `own` is the host that is asked first.
     pub fn of_policies<'a>(
-        tracer: &Tracer,
+        prepared: &PreparedPolicy,
         policies: impl IntoIterator<Item = &'a AnyResource>,
         own: &str,
     ) -> OpenedPorts {
@@ -49,10 +49,10 @@ impl OpenedPorts {
                 continue;
             }
 
-            let hosts = selected_hosts(tracer, policy, own);
+            let hosts = selected_hosts(prepared, policy, own);
             for (service, rule) in ports {
                 let has_socket = |host: &&String| {
-                    tracer.network(host).is_none_or(|network| reaches_socket(network, rule, service))
+                    prepared.network(host).is_none_or(|network| reaches_socket(network, rule, service))
                 };
                 opened.push(OpenedPort {
                     hosts: hosts.iter().filter(has_socket).cloned().collect(),
@@ -207,12 +207,12 @@ fn reaches_socket(network: &HostNetwork, rule: &Rule, service: (u8, u16)) -> boo
         && network.published().all(|published| (published.protocol, published.port) != service)
 }
 
-fn selected_hosts(tracer: &Tracer, policy: &AnyResource, own: &str) -> Vec<String> {
+fn selected_hosts(prepared: &PreparedPolicy, policy: &AnyResource, own: &str) -> Vec<String> {
     let Some(selector) = policy.policy().and_then(|spec| spec.selector.parse::<Selector>().ok()) else {
         return Vec::new();
     };
 
-    let mut hosts = Vec::from_iter(tracer.hosts_selected_by(&selector));
+    let mut hosts = Vec::from_iter(prepared.hosts_selected_by(&selector));
     hosts.sort_by_key(|host| *host != own);
     hosts.into_iter().take(HOSTS_MAX).map(str::to_owned).collect()
 }

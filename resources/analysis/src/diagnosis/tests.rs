@@ -7,7 +7,7 @@ use serde_json::{Value, from_value, json};
 use super::*;
 use crate::evaluator::tests::objects;
 use crate::tracer::network_tests::host;
-use crate::tracer::{NoteKind, Question, Tracer};
+use crate::tracer::{NoteKind, PreparedPolicy, Question};
 
 const POLICY: &str = "
     Node | name: a |
@@ -17,8 +17,8 @@ const POLICY: &str = "
 
 const LINKS: &str = "eth0=10.0.0.1/24 eth0=fd00::1/64 wg0=10.8.0.1/24";
 
-fn cluster() -> Tracer {
-    Tracer::new(objects(POLICY), &Default::default(), vec![host("a", LINKS)])
+fn cluster() -> PreparedPolicy {
+    PreparedPolicy::new(objects(POLICY), &Default::default(), vec![host("a", LINKS)])
 }
 
 fn facts_of_a(facts: Value) -> Facts {
@@ -35,13 +35,13 @@ fn nginx_at(places: &str) -> Facts {
 }
 
 /// The first remark of this kind, or an empty text.
-fn remark(tracer: &Tracer, facts: &Facts, kind: NoteKind, from: &str, to: &str) -> String {
+fn remark(policy: &PreparedPolicy, facts: &Facts, kind: NoteKind, from: &str, to: &str) -> String {
     let question = Question::new(from, to).unwrap();
-    let ways = tracer.ways(&question);
-    let mut answer = tracer.answer(&question).unwrap();
+    let ways = policy.ways(&question);
+    let mut answer = policy.answer(&question).unwrap();
     let verdict = answer.verdict;
 
-    let diagnosis = Diagnosis { tracer, facts };
+    let diagnosis = Diagnosis { policy, facts };
     diagnosis.add_reported(&ways, &mut answer);
     let for_scripts = answer.notes.clone();
     diagnosis.add_inquired(&question, &ways, &mut answer);
@@ -85,8 +85,9 @@ fn trace_follows_a_connection_to_its_socket() {
 fn silent_host_has_unknown_sockets() {
     assert_eq!(obstacle(&Facts::new(), "10.0.0.9", "10.0.0.1:80"), "");
 
-    let tracer = Tracer::new(objects(POLICY), &Default::default(), vec![host("a", "eth0=10.0.0.1/24")]);
-    let note = remark(&tracer, &Facts::new(), NoteKind::Other, "10.0.0.9", "10.0.0.1:80");
+    let policy =
+        PreparedPolicy::new(objects(POLICY), &Default::default(), vec![host("a", "eth0=10.0.0.1/24")]);
+    let note = remark(&policy, &Facts::new(), NoteKind::Other, "10.0.0.9", "10.0.0.1:80");
     assert_eq!(note, "a has not told whether a program listens on this port");
 }
 
@@ -124,7 +125,7 @@ fn client_gets_the_bans_on_its_interface_and_the_hosts_that_are_not_known() {
     let of_client = |conditions| {
         let facts = ban(conditions, json!([]));
         let hosts = ["a".to_owned(), "b".to_owned()].into();
-        Diagnosis { tracer: &cluster(), facts: &facts }.of_client("10.0.0.9".parse().unwrap(), &hosts)
+        Diagnosis { policy: &cluster(), facts: &facts }.of_client("10.0.0.9".parse().unwrap(), &hosts)
     };
 
     let found = of_client(json!([{"ports": [[22, 22]]}, {"interface": "eth0"}]));
@@ -165,10 +166,13 @@ fn rule_gets_a_warning_if_no_listener_fits_its_clients() {
 fn idle_rules(nat: &str, links_of_b: &str) -> Vec<(String, bool)> {
     let policy =
         format!("{POLICY}\nNode | name: b |\nNatPolicy | name: nat | selector: appliance/host == 'a', {nat}");
-    let tracer =
-        Tracer::new(objects(&policy), &Default::default(), vec![host("a", LINKS), host("b", links_of_b)]);
+    let prepared = PreparedPolicy::new(
+        objects(&policy),
+        &Default::default(),
+        vec![host("a", LINKS), host("b", links_of_b)],
+    );
 
-    UnmetNeeds::find(&tracer).idle_rules().into_iter().map(|rule| (rule.text, rule.is_problem)).collect()
+    UnmetNeeds::find(&prepared).idle_rules().into_iter().map(|rule| (rule.text, rule.is_problem)).collect()
 }
 
 #[test]
@@ -195,7 +199,7 @@ fn reported_note(from: &str, to: &str) -> String {
     let policy = json!({"by": docker, "ipVersion": 4, "bridges": [], "exceptions": []});
     let mut router = host("a", LINKS);
     router.network.forward_policies.push(from_value(policy).unwrap());
-    let tracer = Tracer::new(objects(POLICY), &Default::default(), vec![router]);
+    let prepared = PreparedPolicy::new(objects(POLICY), &Default::default(), vec![router]);
 
     let web = json!({"kind": "GlobalNetworkPolicy", "name": "web", "rule": 1, "ipVersion": 4, "protocol": 6, "port": 80});
     let office = json!({"kind": "GlobalNetworkPolicy", "name": "office", "rule": 1, "ipVersion": 4});
@@ -203,7 +207,7 @@ fn reported_note(from: &str, to: &str) -> String {
     let problems = [web, office].map(|named| json!({"connections": named, "by": by}));
     let of_a = HostFacts { drop_problems: from_value(json!(problems)).unwrap(), ..HostFacts::default() };
 
-    remark(&tracer, &[("a".to_owned(), of_a)].into(), NoteKind::ForeignDrop, from, to)
+    remark(&prepared, &[("a".to_owned(), of_a)].into(), NoteKind::ForeignDrop, from, to)
 }
 
 #[test]

@@ -54,7 +54,7 @@ impl<'a> Diagnosis<'a> {
         }
 
         let is_allowed = answer.verdict == Some(Verdict::Allow);
-        for text in UnmetNeeds::find(self.tracer).of_connection(question, ways, is_allowed) {
+        for text in UnmetNeeds::find(self.policy).of_connection(question, ways, is_allowed) {
             remark(answer, NoteKind::FurtherObstacle, text);
         }
     }
@@ -123,7 +123,7 @@ impl<'a> Diagnosis<'a> {
 
     /// Names a rate limit, unless the answer shows it anyway as a part of the command that allows the connection.
     fn limit(&self, PacketAt { host, packet }: &PacketAt) -> Option<String> {
-        let request = self.tracer.evaluator(host).connection(packet, Steps::OnlyMatches).request;
+        let request = self.policy.evaluator(host).connection(packet, Steps::OnlyMatches).request;
 
         request.stages.iter().find_map(|stage| {
             let step = stage.steps.last()?;
@@ -133,7 +133,7 @@ impl<'a> Diagnosis<'a> {
                 return None;
             }
 
-            let title = self.tracer.object(step.policy).and_then(words::title);
+            let title = self.policy.object(step.policy).and_then(words::title);
             let rule = words::rule(&policy, title.as_deref());
             Some(format!("{host} accepts at most {limit} new connections from each client, because of the limit in `{rule}`"))
         })
@@ -146,9 +146,9 @@ impl<'a> Diagnosis<'a> {
             return Vec::new();
         }
 
-        let request = self.tracer.evaluator(host).connection(packet, Steps::OnlyMatches).request;
+        let request = self.policy.evaluator(host).connection(packet, Steps::OnlyMatches).request;
         let steps = request.stages.iter().flat_map(|stage| &stage.steps);
-        let nat = self.tracer.network(host).into_iter().flat_map(|network| &network.own_nat);
+        let nat = self.policy.network(host).into_iter().flat_map(|network| &network.own_nat);
         let applied_nat = nat.filter(|nat| translates(nat, packet)).map(|nat| nat.name.clone());
         let names = BTreeSet::from_iter(steps.map(|step| step.policy.full_name()).chain(applied_nat));
 
@@ -160,7 +160,7 @@ impl<'a> Diagnosis<'a> {
     fn hairpin(&self, PacketAt { host, packet }: &PacketAt) -> Option<String> {
         let client = packet.source.ip();
         let bridge = packet.path.interface(InterfaceSide::Arriving)?;
-        let is_filtered = self.tracer.network(host)?.filters_bridge(bridge, Family::of_address(client))?;
+        let is_filtered = self.policy.network(host)?.filters_bridge(bridge, Family::of_address(client))?;
 
         (is_filtered && packet.translated_to?.ip() == client).then(|| {
             printable(&format!(

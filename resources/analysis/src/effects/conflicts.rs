@@ -7,7 +7,7 @@ use appliance_resources::rule::overlap::{Comparer, Conditions};
 use appliance_resources::{Action, Message, PolicySpec, PolicyType, ResourceKey, Selector};
 
 use crate::evaluator::MatchingRule;
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 
 /// Two rules that match the same connection, and whose policies give it different verdicts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,7 +40,7 @@ impl Conflict {
     }
 
     /// The warning, unless the conflict looks intended.
-    pub(super) fn warning(&self, cluster: &Tracer, comparer: &Comparer) -> Option<Message> {
+    pub(super) fn warning(&self, cluster: &PreparedPolicy, comparer: &Comparer) -> Option<Message> {
         let loser = self.side(&self.loser, cluster)?;
         let winner = self.side(&self.winner, cluster)?;
         if !winner.has_stage_of(&loser) {
@@ -69,7 +69,7 @@ impl Conflict {
     }
 
     /// `None` for a rule of a profile.
-    fn side<'a>(&self, place: &'a Place, cluster: &'a Tracer) -> Option<Side<'a>> {
+    fn side<'a>(&self, place: &'a Place, cluster: &'a PreparedPolicy) -> Option<Side<'a>> {
         let spec = cluster.objects().get(&place.policy)?.policy()?;
         let rule = spec.rules(self.direction).get(place.index)?;
 

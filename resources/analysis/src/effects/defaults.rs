@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::connections::Connections;
 use super::finding::{Exemption, Finding, Findings, OpenByDefault};
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 
 /// The guests that some rules of `deny --out` do not cover. The rules differ only in their ports.
 struct Guests<'a> {
@@ -24,7 +24,11 @@ struct Guests<'a> {
 }
 
 /// The warning for an Allow that restricts nothing.
-pub(super) fn stays_open(default: &OpenByDefault, connections: &Connections, cluster: &Tracer) -> Message {
+pub(super) fn stays_open(
+    default: &OpenByDefault,
+    connections: &Connections,
+    cluster: &PreparedPolicy,
+) -> Message {
     let ports = connections.ports_text();
     let hosts = connections.hosts_text();
 
@@ -59,7 +63,7 @@ fn close_forwarding(connections: &Connections) -> String {
 }
 
 /// The command that takes the hosts out of a shared policy. The next `protect` would restore a deleted one.
-fn without_hosts(policy: &ResourceKey, connections: &Connections, cluster: &Tracer) -> String {
+fn without_hosts(policy: &ResourceKey, connections: &Connections, cluster: &PreparedPolicy) -> String {
     let spec = cluster.object(policy).and_then(|object| object.policy());
     let mut selector = spec.map(|spec| spec.selector.clone()).unwrap_or_default();
     if selector.contains("||") {
@@ -73,7 +77,7 @@ fn without_hosts(policy: &ResourceKey, connections: &Connections, cluster: &Trac
 }
 
 /// One warning for each `deny --out` whose connections the guests can still open.
-pub(super) fn uncovered_guests(findings: &Findings, cluster: &Tracer) -> Vec<Message> {
+pub(super) fn uncovered_guests(findings: &Findings, cluster: &PreparedPolicy) -> Vec<Message> {
     let mut by_ends = BTreeMap::new();
     for (finding, connections) in findings {
         let Finding::Guests { policy, bridge } = finding else { continue };

@@ -15,7 +15,7 @@ use super::finding::{Cause, Exemption, Finding, Obstacle};
 use super::statement::{Claim, Statement};
 use crate::access::HostSearch;
 use crate::evaluator::{Evaluator, Explanation, MatchingRule, Passage, Reason};
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 
 /// The first packet of a cell, as the NAT and the routes of each state leave it.
 #[derive(Clone, Copy)]
@@ -29,7 +29,7 @@ pub(super) struct Judge<'a> {
     host: &'a str,
     pub(super) statement: &'a Statement,
     /// The cluster after the change, together with the rules that the command removes.
-    pub(super) cluster: &'a Tracer,
+    pub(super) cluster: &'a PreparedPolicy,
     pub(super) network: &'a HostNetwork,
     pub(super) before: &'a Evaluator,
     pub(super) after: &'a Evaluator,
@@ -41,7 +41,7 @@ impl<'a> Judge<'a> {
     /// `states` are those of the search: before the change, after it, and if it removes rules, after it with those rules.
     pub(super) fn new(
         search: &'a HostSearch<'_>,
-        states: &[&'a Tracer],
+        states: &[&'a PreparedPolicy],
         statement: &'a Statement,
     ) -> Judge<'a> {
         let host = search.host();

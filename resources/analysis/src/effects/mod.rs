@@ -34,10 +34,14 @@ pub use self::ssh_forwards::{FoundPorts, narrowed_behind_forwards};
 pub use self::statement::Change;
 use self::statement::Statement;
 use self::wording::Wording;
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 
 /// Compares the policy before and after a change. If `may_continue` returns false, the last warning says so.
-pub fn warnings(stored: &Tracer, change: Change, may_continue: &dyn Fn() -> bool) -> Vec<CommandWarning> {
+pub fn warnings(
+    stored: &PreparedPolicy,
+    change: Change,
+    may_continue: &dyn Fn() -> bool,
+) -> Vec<CommandWarning> {
     let (statement, changes) = Statement::new(stored, change);
 
     let with_named_sets =

@@ -10,7 +10,7 @@ use super::judge::{Cell, Judge};
 use super::statement::Statement;
 use crate::access::search_hosts;
 use crate::evaluator::Changes;
-use crate::tracer::{Comparison, Tracer};
+use crate::tracer::{Comparison, PreparedPolicy};
 
 /// The result for all hosts.
 #[derive(Default)]
@@ -30,12 +30,16 @@ enum Filtering {
 }
 
 /// `states` has the policy before the change, after it, and if the change removes rules, after it with those rules.
-pub(super) fn find(states: &[&Tracer], statement: &Statement, may_continue: &dyn Fn() -> bool) -> Judged {
+pub(super) fn find(
+    states: &[&PreparedPolicy],
+    statement: &Statement,
+    may_continue: &dyn Fn() -> bool,
+) -> Judged {
     let is_stated = |policy: &ResourceKey| statement.states(policy);
     let mut judged = Judged::default();
 
     for (filtering, hosts) in host_groups(states[0], states[1], statement) {
-        let protected: Vec<Tracer>;
+        let protected: Vec<PreparedPolicy>;
         let states = match filtering {
             Filtering::Continues => states.to_vec(),
             _ if !statement.states_any() => continue,
@@ -91,8 +95,8 @@ impl Filtering {
 
 /// The search visits only one of several equal hosts, so those that the judge treats differently must be in different groups.
 fn host_groups<'a>(
-    before: &'a Tracer,
-    after: &'a Tracer,
+    before: &'a PreparedPolicy,
+    after: &'a PreparedPolicy,
     statement: &Statement,
 ) -> Vec<(Filtering, Vec<&'a str>)> {
     let filtered = filtering_hosts(before);
@@ -113,7 +117,7 @@ fn host_groups<'a>(
 }
 
 /// The hosts with an endpoint that can deny packets.
-fn filtering_hosts(state: &Tracer) -> BTreeSet<&str> {
+fn filtering_hosts(state: &PreparedPolicy) -> BTreeSet<&str> {
     let endpoints = state.of_kind(Kind::HostEndpoint).chain(state.of_kind(Kind::WorkloadEndpoint));
     let hosts = endpoints.filter_map(|object| match object {
         AnyResource::HostEndpoint(endpoint) if !endpoint.is_observed() => Some(endpoint.spec.node.as_str()),
@@ -124,7 +128,7 @@ fn filtering_hosts(state: &Tracer) -> BTreeSet<&str> {
 }
 
 /// The same cluster after a `protect` of each host that is observed or has no endpoint.
-fn as_if_protected(state: &Tracer) -> Tracer {
+fn as_if_protected(state: &PreparedPolicy) -> PreparedPolicy {
     let with_endpoint: BTreeSet<&str> = state.endpoint_labels().into_iter().map(|(host, _)| host).collect();
 
     let mut endpoints = Changes::new();

@@ -15,7 +15,7 @@ use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{AnyResource, Kind, PolicyType, Port, Rule, is_visible_to_others, parse_net};
 use ipnet::IpNet;
 
-use crate::tracer::{Peer, Question, Tracer};
+use crate::tracer::{Peer, PreparedPolicy, Question};
 
 /// Upper limit for the networks of rules, and for those of sets, that divide the clients of one forward.
 const NETS_MAX: usize = 64;
@@ -40,8 +40,8 @@ pub(super) struct SshForward<'a> {
 
 /// The forwards that admit a client for which the SSH port itself is closed, if the change causes that or `is_stated` has the forward.
 pub(super) fn bypassing<'a>(
-    before: &Tracer,
-    after: &'a Tracer,
+    before: &PreparedPolicy,
+    after: &'a PreparedPolicy,
     is_stated: &dyn Fn(&Nat) -> bool,
     may_continue: &dyn Fn() -> bool,
 ) -> Vec<SshForward<'a>> {
@@ -66,8 +66,8 @@ pub(super) fn bypassing<'a>(
 /// The hosts whose SSH server a client reaches through a forward before the change, and in no way after it. Once `may_continue` returns
 /// false, each remaining server behind a forward counts.
 pub fn narrowed_behind_forwards(
-    before: &Tracer,
-    after: &Tracer,
+    before: &PreparedPolicy,
+    after: &PreparedPolicy,
     found: &FoundPorts,
     may_continue: &dyn Fn() -> bool,
 ) -> BTreeSet<String> {
@@ -89,7 +89,7 @@ pub fn narrowed_behind_forwards(
 }
 
 impl<'a> SshForward<'a> {
-    fn all(state: &'a Tracer, found: &FoundPorts) -> Vec<SshForward<'a>> {
+    fn all(state: &'a PreparedPolicy, found: &FoundPorts) -> Vec<SshForward<'a>> {
         if state.of_kind(Kind::NatPolicy).next().is_none() {
             return Vec::new();
         }
@@ -147,7 +147,7 @@ impl<'a> SshForward<'a> {
     }
 
     /// One client for each part of the addresses that the forward is for.
-    fn clients(&self, before: &Tracer, after: &Tracer) -> Vec<IpAddr> {
+    fn clients(&self, before: &PreparedPolicy, after: &PreparedPolicy) -> Vec<IpAddr> {
         let nets = [self.dividing_nets(before), self.dividing_nets(after)].concat();
         let is_stranger = |address: &IpAddr| {
             let is_reserved = |host| {
@@ -178,14 +178,14 @@ impl<'a> SshForward<'a> {
         clients
     }
 
-    fn is_remote(&self, state: &Tracer, client: IpAddr) -> bool {
+    fn is_remote(&self, state: &PreparedPolicy, client: IpAddr) -> bool {
         is_visible_to_others(&client)
             && !self.server_addresses.contains(&client)
             && state.hosts_with(client).all(|host| host != self.gateway)
     }
 
     /// The networks that the two hosts can treat differently from other clients.
-    fn dividing_nets(&self, state: &Tracer) -> Vec<IpNet> {
+    fn dividing_nets(&self, state: &PreparedPolicy) -> Vec<IpNet> {
         // A part can begin and end with reserved addresses, so each IP version gets one that is certain to have clients.
         let mut nets =
             Vec::from_iter(["203.0.113.0/24", "2001:db8:ffff::/48"].into_iter().filter_map(parse_net));
@@ -238,12 +238,12 @@ impl<'a> SshForward<'a> {
     }
 
     /// Whether the client reaches SSH at a port of the forward.
-    fn admits(&self, state: &Tracer, client: IpAddr) -> bool {
+    fn admits(&self, state: &PreparedPolicy, client: IpAddr) -> bool {
         self.dialed.iter().any(|to| self.arrives(state, client, self.gateway, *to))
     }
 
     /// Whether the server would accept the client at its SSH port.
-    fn admits_directly(&self, state: &Tracer, client: IpAddr) -> bool {
+    fn admits_directly(&self, state: &PreparedPolicy, client: IpAddr) -> bool {
         let mut addresses =
             self.server_addresses.iter().filter(|own| own.is_ipv4() == client.is_ipv4()).take(ADDRESSES_MAX);
 
@@ -256,14 +256,14 @@ impl<'a> SshForward<'a> {
     }
 
     /// Whether the packets of a client of the forward can reach the server without it.
-    fn has_direct_way(&self, state: &Tracer, client: IpAddr) -> bool {
+    fn has_direct_way(&self, state: &PreparedPolicy, client: IpAddr) -> bool {
         let links = state.network(self.server).into_iter().flat_map(|network| network.links());
 
         self.server == self.gateway || links.map(|(_, net)| net).any(|net| net.contains(&client))
     }
 
     /// Whether the SSH server accepts a packet that first arrives at the host `via`.
-    fn arrives(&self, state: &Tracer, client: IpAddr, via: &str, to: SocketAddr) -> bool {
+    fn arrives(&self, state: &PreparedPolicy, client: IpAddr, via: &str, to: SocketAddr) -> bool {
         if client.is_ipv4() != to.is_ipv4() {
             return false;
         }
@@ -300,7 +300,7 @@ fn dialed(forward: &PortForward, own: &[IpAddr], target_ports: &BTreeSet<u16>) -
 }
 
 /// The addresses by which the cluster knows a host, and then those of its other interfaces.
-fn with_links(state: &Tracer, host: &str, mut addresses: Vec<IpAddr>) -> Vec<IpAddr> {
+fn with_links(state: &PreparedPolicy, host: &str, mut addresses: Vec<IpAddr>) -> Vec<IpAddr> {
     for (_, net) in state.network(host).into_iter().flat_map(|network| network.links()) {
         if !addresses.contains(&net.addr()) {
             addresses.push(net.addr());
@@ -310,7 +310,7 @@ fn with_links(state: &Tracer, host: &str, mut addresses: Vec<IpAddr>) -> Vec<IpA
     addresses
 }
 
-fn ssh_of(state: &Tracer, host: &str, found: &FoundPorts) -> Ssh {
+fn ssh_of(state: &PreparedPolicy, host: &str, found: &FoundPorts) -> Ssh {
     let mut ssh = state.ssh_of(host);
 
     ssh.ports.extend(found.get(host).into_iter().flatten());
@@ -320,6 +320,6 @@ fn ssh_of(state: &Tracer, host: &str, found: &FoundPorts) -> Ssh {
     ssh
 }
 
-fn without_own_nat(state: &Tracer) -> Tracer {
+fn without_own_nat(state: &PreparedPolicy) -> PreparedPolicy {
     state.with_changes(state.of_kind(Kind::NatPolicy).map(|nat| (nat.key(), None)).collect())
 }

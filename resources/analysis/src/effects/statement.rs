@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_planner::as_command::is_shared;
-use appliance_planner::plan::{Operation, Plan, StatedRule, manifest};
+use appliance_planner::plan::{ObjectPlan, Operation, StatedRule, manifest};
 use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
 use appliance_resources::nat::Nat;
 use appliance_resources::nat::admission::{Keys, nat_name};
 use appliance_resources::{AnyResource, HostEndpoint, Kind, ResourceKey};
 
 use crate::evaluator::Changes;
-use crate::tracer::{KINDS, Tracer};
+use crate::tracer::{KINDS, PreparedPolicy};
 
 /// The search for conflicts goes through all rules of the written policies, at each host. With more policies, it is left out.
 const WRITTEN_POLICIES_MAX: usize = 200;
@@ -72,7 +72,7 @@ pub(super) struct SplitChanges {
 
 impl Change {
     /// The change of a command.
-    pub fn of_plan(plan: &Plan) -> Change {
+    pub fn of_plan(plan: &ObjectPlan) -> Change {
         let mut objects = Changes::new();
         for step in plan.changes().filter(|step| KINDS.contains(&step.key.kind)) {
             // A block can be large, and the comparison leaves it out.
@@ -112,7 +112,7 @@ impl Change {
 }
 
 impl Statement {
-    pub(super) fn new(stored: &Tracer, change: Change) -> (Statement, SplitChanges) {
+    pub(super) fn new(stored: &PreparedPolicy, change: Change) -> (Statement, SplitChanges) {
         let mut statement = Statement {
             origin: change.origin,
             rules: BTreeMap::new(),
@@ -220,7 +220,7 @@ fn written_policies(changes: &Changes) -> BTreeSet<ResourceKey> {
 }
 
 /// A host reports its addresses only once it has an endpoint. Until then, its addresses as a member are used.
-fn assume_addresses(endpoint: &mut HostEndpoint, stored: &Tracer) {
+fn assume_addresses(endpoint: &mut HostEndpoint, stored: &PreparedPolicy) {
     if endpoint.is_protected() && endpoint.spec.expected_ips.is_empty() {
         endpoint.spec.expected_ips =
             stored.addresses_of(&endpoint.spec.node).iter().map(ToString::to_string).collect();

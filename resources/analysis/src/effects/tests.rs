@@ -22,8 +22,8 @@ fn warnings_for(stored: &str, written: &str, deleted: &[&str]) -> Vec<String> {
     changes.extend(objects(written).into_iter().map(|object| (object.key(), Some(object))));
 
     let member = Member { name: "h1".to_owned(), ..Member::default() };
-    let tracer = Tracer::new(stored, &ReportedAddresses::default(), vec![member]);
-    let warnings = warnings(&tracer, Change::of_manifests(changes), &|| true);
+    let policy = PreparedPolicy::new(stored, &ReportedAddresses::default(), vec![member]);
+    let warnings = warnings(&policy, Change::of_manifests(changes), &|| true);
     warnings
         .into_iter()
         .map(|warning| {
@@ -114,10 +114,10 @@ fn unchanged_policy_in_the_same_write_does_not_hide_the_effect_of_a_label() {
 
 #[test]
 fn comparison_that_is_cut_short_says_so() {
-    let tracer = Tracer::new(objects(STORED), &ReportedAddresses::default(), Vec::new());
+    let policy = PreparedPolicy::new(objects(STORED), &ReportedAddresses::default(), Vec::new());
     let changes = objects(DATABASE).into_iter().map(|object| (object.key(), Some(object))).collect();
 
-    assert_eq!(warnings(&tracer, Change::of_manifests(changes), &|| false), [not_checked()]);
+    assert_eq!(warnings(&policy, Change::of_manifests(changes), &|| false), [not_checked()]);
 }
 
 const ALLOW_WEB: &str = "GlobalNetworkPolicy | name: allow-web | ingress: [{action: Allow, protocol: TCP, destination: {ports: [443]}}]";

@@ -19,7 +19,7 @@ use super::defaults::{always_open, stays_open, uncovered_guests};
 use super::finding::{Cause, Finding, Findings, Obstacle};
 use super::ssh_forwards::SshForward;
 use super::statement::{Origin, Statement};
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 use crate::words::Author;
 
 /// The warnings with one reason. One more line says that there are others.
@@ -27,8 +27,8 @@ const WARNINGS_OF_REASON_MAX: usize = 5;
 
 /// What the texts need besides the findings.
 pub(super) struct Wording<'a> {
-    pub(super) before: &'a Tracer,
-    pub(super) after: &'a Tracer,
+    pub(super) before: &'a PreparedPolicy,
+    pub(super) after: &'a PreparedPolicy,
     pub(super) statement: &'a Statement,
     pub(super) comparer: Comparer,
 }

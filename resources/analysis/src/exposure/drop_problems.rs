@@ -8,16 +8,16 @@ use appliance_resources::text::printable;
 
 use super::host::HostExposure;
 use super::rules::{RuleDrop, RuleExposure};
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 use crate::{traffic, words};
 
 impl HostExposure {
     /// Adds an alarm for each problem, and a remark to its rule.
-    pub fn add_drop_problems(&mut self, tracer: &Tracer, problems: &[DropProblem]) {
+    pub fn add_drop_problems(&mut self, policy: &PreparedPolicy, problems: &[DropProblem]) {
         // A restricted host can send any number.
         for problem in problems.iter().take(DROP_PROBLEMS_MAX) {
             let connections = &problem.connections;
-            let stored = words::stored_key(connections).and_then(|key| tracer.object(&key));
+            let stored = words::stored_key(connections).and_then(|key| policy.object(&key));
 
             let alarm = words::with_rule(problem, stored).text();
             if !self.alarms.contains(&alarm) {
@@ -80,7 +80,7 @@ fn only_the_rule_of_a_problem_gets_the_remark() {
     let web = json!({"kind": kind, "name": "web", "rule": 2, "ipVersion": 6, "protocol": 17, "port": 443});
     let vpn = json!({"kind": kind, "name": "appliance-nat-vpn", "direction": "Forwarded", "ipVersion": 4});
     let problems = [web, vpn].map(|named| json!({"connections": named, "by": {"program": "Docker"}}));
-    host.add_drop_problems(&Tracer::default(), &problems.map(|problem| from_value(problem).unwrap()));
+    host.add_drop_problems(&PreparedPolicy::default(), &problems.map(|problem| from_value(problem).unwrap()));
 
     let endpoint = &host.exposure.endpoints[0];
     let of_rules = endpoint.rules.iter().chain(&endpoint.outgoing).map(|listed| &listed.drops);

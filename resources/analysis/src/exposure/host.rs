@@ -23,7 +23,7 @@ use super::service::{Opening, Service};
 use crate::access::{AccessTable, Excerpts, Inventory, Side, State};
 use crate::coverage::{Coverage, EndpointCoverage, gap};
 use crate::evaluator::{EndpointTiers, Evaluator, OpenPorts};
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 use crate::words;
 
 /// The exposure of one host.
@@ -183,10 +183,10 @@ pub struct Block {
 }
 
 impl ListedNat {
-    fn all(tracer: &Tracer, network: &HostNetwork) -> Vec<ListedNat> {
+    fn all(policy: &PreparedPolicy, network: &HostNetwork) -> Vec<ListedNat> {
         let listed = |nat: &Nat| {
             let key = ResourceKey::global(Kind::NatPolicy, &nat.name);
-            let command = tracer.objects().get(&key).and_then(as_command::of_policy);
+            let command = policy.objects().get(&key).and_then(as_command::of_policy);
 
             ListedNat {
                 rule: command.unwrap_or_else(|| key.to_string()),
@@ -214,42 +214,42 @@ impl ListedNat {
 
 impl Exposure {
     /// The exposure of a host that has described itself.
-    pub fn new(tracer: &Tracer, node: &str, inventory: &Inventory, detail: Detail) -> Exposure {
-        Exposure::of_change(None, tracer, node, inventory, detail)
+    pub fn new(policy: &PreparedPolicy, node: &str, inventory: &Inventory, detail: Detail) -> Exposure {
+        Exposure::of_change(None, policy, node, inventory, detail)
     }
 
     /// The same for a preview. With the policy `before` the change, it also says what closes.
     pub fn of_change(
-        before: Option<&Tracer>,
-        tracer: &Tracer,
+        before: Option<&PreparedPolicy>,
+        prepared: &PreparedPolicy,
         node: &str,
         sent: &Inventory,
         detail: Detail,
     ) -> Exposure {
         let state_of = |policy| State::new(policy, node, &sent.network).without_blocks();
-        let state = state_of(tracer);
-        let inventory = &*sent.with_own_nat(tracer, node);
-        let search = Search { tracer, node, network: &inventory.network };
+        let state = state_of(prepared);
+        let inventory = &*sent.with_own_nat(prepared, node);
+        let search = Search { policy: prepared, node, network: &inventory.network };
 
         let mut exposure = Exposure::of_policy(&search, &state.evaluator, Some(&inventory.network), detail);
         exposure.examine(before.map(state_of), state, inventory, detail);
-        exposure.nat = ListedNat::all(tracer, &inventory.network);
+        exposure.nat = ListedNat::all(prepared, &inventory.network);
         exposure.other_firewalls.clone_from(&inventory.network.other_firewalls);
 
         let rules =
             exposure.endpoints.iter().flat_map(|endpoint| endpoint.rules.iter().chain(&endpoint.outgoing));
-        exposure.named_behind_nat = tracer.named_behind_nat(node, rules.map(|listed| &listed.rule));
+        exposure.named_behind_nat = prepared.named_behind_nat(node, rules.map(|listed| &listed.rule));
         exposure
     }
 
     /// The exposure of a host that has told only its ports, or nothing. It does not say to whom they are open.
-    pub fn of_ports(tracer: &Tracer, node: &str, ports: &[Service], detail: Detail) -> Exposure {
-        let described = tracer.network(node);
-        let mut inventory = Inventory::assumed(tracer.evaluator_of(node).policed_interfaces(), ports);
+    pub fn of_ports(policy: &PreparedPolicy, node: &str, ports: &[Service], detail: Detail) -> Exposure {
+        let described = policy.network(node);
+        let mut inventory = Inventory::assumed(policy.evaluator_of(node).policed_interfaces(), ports);
         inventory.network.resolvers.extend(described.into_iter().flat_map(|network| &network.resolvers));
 
-        let state = State::new(tracer, node, &inventory.network).without_own_nat().without_blocks();
-        let search = Search { tracer, node, network: &inventory.network };
+        let state = State::new(policy, node, &inventory.network).without_own_nat().without_blocks();
+        let search = Search { policy, node, network: &inventory.network };
         let mut exposure = Exposure::of_policy(&search, &state.evaluator, described, detail);
 
         let services = inventory.services();
@@ -275,10 +275,16 @@ impl Exposure {
     }
 
     /// Replaces what the policy says by what happens while the kernel does not enforce it.
-    pub fn ignore_policy(&mut self, tracer: &Tracer, node: &str, inventory: &Inventory, detail: Detail) {
-        let inventory = &*inventory.with_own_nat(tracer, node);
+    pub fn ignore_policy(
+        &mut self,
+        policy: &PreparedPolicy,
+        node: &str,
+        inventory: &Inventory,
+        detail: Detail,
+    ) {
+        let inventory = &*inventory.with_own_nat(policy, node);
         let were_open: Vec<bool> = self.all_services().map(|service| service.is_open).collect();
-        let state = State::new(tracer, node, &inventory.network).without_blocks().without_enforcement();
+        let state = State::new(policy, node, &inventory.network).without_blocks().without_enforcement();
         self.examine(None, state, inventory, detail);
         for (service, was_open) in self.all_services().zip(were_open) {
             service.is_open_by_gap = service.is_open && !was_open;
@@ -307,14 +313,14 @@ impl Exposure {
         described: Option<&HostNetwork>,
         detail: Detail,
     ) -> Exposure {
-        let Search { tracer, node, network } = *search;
+        let Search { policy, node, network } = *search;
         let after_observation = evaluator
             .has_observed_endpoint()
-            .then(|| tracer.evaluator_in(node, network).without_blocks().with_enforcement());
+            .then(|| policy.evaluator_in(node, network).without_blocks().with_enforcement());
         let enforcing = after_observation.as_ref().unwrap_or(evaluator);
 
         let endpoints: Vec<OpenPorts<'_>> = enforcing.open_ports().collect();
-        let listing = Listing { tracer, network: described, endpoints: &endpoints };
+        let listing = Listing { policy, network: described, endpoints: &endpoints };
         let listed = if detail == Detail::WithRules {
             listing.with_rules(&search.run(&endpoints))
         } else {
@@ -440,10 +446,10 @@ impl HostExposure {
 }
 
 /// The blocks that have not expired: first the lists, then the addresses that were blocked last.
-pub fn blocks(tracer: &Tracer, now: Time) -> Vec<Block> {
+pub fn blocks(policy: &PreparedPolicy, now: Time) -> Vec<Block> {
     let mut lists = BTreeMap::<&str, Block>::new();
     let mut single = Vec::new();
-    for set in tracer.objects().of_kind(Kind::GlobalNetworkSet).filter_map(|(_, object)| object.block()) {
+    for set in policy.objects().of_kind(Kind::GlobalNetworkSet).filter_map(|(_, object)| object.block()) {
         let end = Time::of(&set.metadata.annotations);
         if end.is_some_and(|end| end <= now) {
             continue;

@@ -14,7 +14,7 @@ use appliance_resources::{Action, AnyResource, PolicyType, ResourceKey, Rule};
 
 use crate::access::{AnyNetwork, State};
 use crate::evaluator::OpenPorts;
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 
 /// Upper limit for the rules of an endpoint and a direction that are tried. The time grows with the square of their number.
 const TRIED_RULES_MAX: usize = 2_000;
@@ -54,7 +54,7 @@ struct Suspect<'a> {
 
 /// The host whose rules are in question.
 pub(super) struct Search<'a> {
-    pub(super) tracer: &'a Tracer,
+    pub(super) policy: &'a PreparedPolicy,
     pub(super) node: &'a str,
     pub(super) network: &'a HostNetwork,
 }
@@ -109,8 +109,8 @@ impl Search<'_> {
     ) -> Option<BTreeSet<ResourceKey>> {
         // A rule for a network that the host does not have at present is not ineffective.
         let network = AnyNetwork::new(self.node, self.network);
-        let tracers = [Action::Allow, Action::Deny].map(|action| self.with_action(rules, action));
-        let states = tracers.each_ref().map(|tracer| network.state(tracer)).map(State::with_enforcement);
+        let variants = [Action::Allow, Action::Deny].map(|action| self.with_action(rules, action));
+        let states = variants.each_ref().map(|policy| network.state(policy)).map(State::with_enforcement);
 
         let affected = RefCell::new(BTreeSet::new());
         let has_ended = Cell::new(false);
@@ -130,10 +130,10 @@ impl Search<'_> {
     }
 
     /// The policy if all of these rules had this action.
-    fn with_action(&self, rules: &[RuleId<'_>], action: Action) -> Tracer {
+    fn with_action(&self, rules: &[RuleId<'_>], action: Action) -> PreparedPolicy {
         let mut changed: BTreeMap<ResourceKey, AnyResource> = BTreeMap::new();
         for &(policy, direction, index) in rules {
-            let Some(stored) = self.tracer.objects().get(policy) else { continue };
+            let Some(stored) = self.policy.objects().get(policy) else { continue };
             let object = changed.entry(policy.clone()).or_insert_with(|| stored.clone());
             let Some(rule) = rule_in(object, direction, index) else { continue };
 
@@ -145,7 +145,7 @@ impl Search<'_> {
         }
 
         let changes = changed.into_iter().map(|(key, object)| (key, Some(object))).collect();
-        self.tracer.with_changes(changes)
+        self.policy.with_changes(changes)
     }
 }
 

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::ineffective::{Cause, IneffectiveRules};
 use crate::access::Translation;
 use crate::evaluator::OpenPorts;
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 use crate::words;
 
 /// Each rule has a copy of its command, which can name 10,000 clients. After so many bytes, further policies have only their names.
@@ -149,7 +149,7 @@ pub struct FailsafePort {
 
 /// Describes the endpoints and the failsafe ports of one host.
 pub(super) struct Listing<'a> {
-    pub(super) tracer: &'a Tracer,
+    pub(super) policy: &'a PreparedPolicy,
     /// `None` if the host has not described its network.
     pub(super) network: Option<&'a HostNetwork>,
     pub(super) endpoints: &'a [OpenPorts<'a>],
@@ -204,13 +204,13 @@ impl<'a> Listing<'a> {
             interface,
             is_absent,
             opened_by: opening.map(|policy| policy.name.clone()),
-            opened_by_title: opening.and_then(|policy| words::title(self.tracer.objects().get(policy)?)),
+            opened_by_title: opening.and_then(|policy| words::title(self.policy.objects().get(policy)?)),
             drops: Vec::new(),
         }
     }
 
     fn endpoint(&self, open: &OpenPorts<'_>) -> Option<EndpointExposure> {
-        let AnyResource::HostEndpoint(stored) = self.tracer.objects().get(open.key())? else { return None };
+        let AnyResource::HostEndpoint(stored) = self.policy.objects().get(open.key())? else { return None };
 
         Some(EndpointExposure {
             name: stored.metadata.name.clone(),
@@ -234,10 +234,10 @@ impl<'a> Listing<'a> {
         for (policy, index) in open.rules(direction) {
             let cause = ineffective.cause(open.key(), (policy, direction, index));
             let (command, title) =
-                commands.entry(policy).or_insert_with(|| match self.tracer.objects().get(policy) {
+                commands.entry(policy).or_insert_with(|| match self.policy.objects().get(policy) {
                     Some(object) if bytes <= COMMANDS_BYTES_MAX => {
                         let has_comment = object.meta().annotations.contains_key(COMMENT);
-                        let title = self.tracer.objects().title(policy).map(str::to_owned);
+                        let title = self.policy.objects().title(policy).map(str::to_owned);
                         if has_comment { (as_command::of_policy(object), title) } else { (title, None) }
                     }
                     _ => (None, None),
@@ -263,7 +263,7 @@ impl<'a> Listing<'a> {
 
     /// `None` unless the policy is derived from a port forward.
     fn target_of(&self, policy: &ResourceKey) -> Option<Translation> {
-        let objects = self.tracer.objects();
+        let objects = self.policy.objects();
         let AnyResource::NatPolicy(stored) = objects.get(&admission::source(objects.get(policy)?)?)? else {
             return None;
         };
@@ -286,7 +286,7 @@ impl<'a> Listing<'a> {
         cause: Option<Cause>,
     ) -> RuleExposure {
         // Only the profile that allows everything can be missing.
-        let object = self.tracer.objects().get(policy);
+        let object = self.policy.objects().get(policy);
         let stored = object.and_then(|object| object.rules_for(direction).get(index));
         let rule = stored.cloned().unwrap_or_else(|| Rule::new(Action::Allow));
 
@@ -303,7 +303,7 @@ impl<'a> Listing<'a> {
             text: RuleText::of(&rule).to_string(),
             rule,
             // NAT still translates a connection that another rule allows first.
-            is_hidden: cause == Some(Cause::Hidden) && self.tracer.nat_source(policy).is_none(),
+            is_hidden: cause == Some(Cause::Hidden) && self.policy.nat_source(policy).is_none(),
             is_bypassed: cause == Some(Cause::Bypassed)
                 && (direction == PolicyType::Egress || !self.has_whole_address()),
             absent_interfaces,
@@ -315,7 +315,7 @@ impl<'a> Listing<'a> {
     /// A policy that admits clients to a port, and names none of them.
     fn opening_for_all(&self, protocol: u8, port: u16) -> Option<&ResourceKey> {
         let admits_all = |(policy, index): (&ResourceKey, usize)| {
-            let object = self.tracer.objects().get(policy);
+            let object = self.policy.objects().get(policy);
             let rule = object.and_then(|object| object.rules_for(PolicyType::Ingress).get(index));
             rule.is_none_or(|rule| {
                 rule.source == EntityRule::default() && rule.destination.interfaces.is_empty()

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::*;
 use crate::evaluator::tests::objects;
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 
 const PROTECTED: &str = "HostEndpoint | name: e, labels: {appliance/protected: 'true', appliance/guests: filtered} \
                          | node: h1, interfaceName: '*'";
@@ -21,20 +21,20 @@ fn exposure(rules: &str, listener: Listener) -> Exposure {
 }
 
 fn exposure_with(policy: &str, listener: Listener) -> Exposure {
-    Exposure::new(&tracer(policy), "h1", &inventory(listener), Detail::WithRules)
+    Exposure::new(&prepared(policy), "h1", &inventory(listener), Detail::WithRules)
 }
 
 /// The preview for other rules in a policy that also applies to forwarded packets.
 fn preview(rules: [&str; 2], listener: Listener) -> Exposure {
     let policy = "HostEndpoint | name: e | node: h1, interfaceName: '*'
                   GlobalNetworkPolicy | name: p | applyOnForward: true";
-    let [before, after] = rules.map(|rules| tracer(&format!("{policy}, ingress: [{rules}]")));
+    let [before, after] = rules.map(|rules| prepared(&format!("{policy}, ingress: [{rules}]")));
 
     Exposure::of_change(Some(&before), &after, "h1", &inventory(listener), Detail::WithPaths)
 }
 
-fn tracer(policy: &str) -> Tracer {
-    Tracer::new(objects(policy), &ReportedAddresses::default(), Vec::new())
+fn prepared(policy: &str) -> PreparedPolicy {
+    PreparedPolicy::new(objects(policy), &ReportedAddresses::default(), Vec::new())
 }
 
 fn inventory(listener: Listener) -> Inventory {
@@ -118,10 +118,13 @@ fn dns_for_guests_and_a_load_balancer_with_an_unreadable_condition_need_no_rule(
 #[test]
 fn host_without_a_description_may_have_the_interface_of_a_rule() {
     let policy = "GlobalNetworkPolicy | name: p | ingress: [{action: Allow, protocol: TCP, source: {interfaces: [wg0]}}]";
-    let tracer =
-        Tracer::new(objects(&format!("{PROTECTED}\n{policy}")), &ReportedAddresses::default(), Vec::new());
+    let prepared = PreparedPolicy::new(
+        objects(&format!("{PROTECTED}\n{policy}")),
+        &ReportedAddresses::default(),
+        Vec::new(),
+    );
     let ports = [TCP, UDP].map(|protocol| Service { protocol, port: 80, ..Service::default() });
-    let services = Exposure::of_ports(&tracer, "h1", &ports, Detail::WithoutRules).services;
+    let services = Exposure::of_ports(&prepared, "h1", &ports, Detail::WithoutRules).services;
     assert_eq!([services[0].is_open, services[1].is_open], [true, false]);
 }
 

@@ -22,7 +22,7 @@ use crate::evaluator::tests::random::RandomPolicy;
 use crate::evaluator::{Area, Changes, Dimension, Evaluator, Passage};
 use crate::openings::{Opening, openings};
 use crate::replacement::{PolicyOfHost, Replacement};
-use crate::tracer::{Member, Tracer};
+use crate::tracer::{Member, PreparedPolicy};
 
 /// Each seed takes about half a second. After a change of a search, try some hundreds.
 const SEEDS: u32 = 20;
@@ -105,7 +105,7 @@ const FEATURES: [(&str, &[&str]); 10] = [
 
 /// One host before and after the replacement of its policy.
 struct Case {
-    tracers: [Tracer; 2],
+    policies: [PreparedPolicy; 2],
     names: [&'static str; 2],
 }
 
@@ -144,11 +144,15 @@ impl Case {
         }
 
         let names = ["h1", random.pick(&["h1", "h9"])];
-        Case { tracers: [tracer(before, names[0]), tracer(after, names[1])], names }
+        Case { policies: [policy(before, names[0]), policy(after, names[1])], names }
     }
 
     fn policies(&self) -> [PolicyOfHost<'_>; 2] {
-        [0, 1].map(|state| PolicyOfHost { tracer: &self.tracers[state], bans: &[], node: self.names[state] })
+        [0, 1].map(|state| PolicyOfHost {
+            prepared: &self.policies[state],
+            bans: &[],
+            node: self.names[state],
+        })
     }
 
     fn openings(&self) -> BTreeSet<Opening> {
@@ -159,7 +163,7 @@ impl Case {
     fn plan(&self) -> Vec<ChangedRow> {
         let [earlier, later] = self.policies();
         let Replacement { before, after } = Replacement::new(earlier, later, NOW);
-        let before = later.tracer.with_changes(before);
+        let before = later.prepared.with_changes(before);
 
         let scope = ChangeScope { hosts: Some([later.node.to_owned()].into()), ..ChangeScope::default() };
         let change = AccessChange::new(&before, &before.with_changes(after), &scope, &|| true);
@@ -168,21 +172,21 @@ impl Case {
 
     /// The host in each state, with addresses for DNS names and without blocks. It forwards everything.
     fn evaluators(&self) -> [Evaluator; 2] {
-        let names = StandIns::of(&self.tracers[0], &self.tracers[1]);
+        let names = StandIns::of(&self.policies[0], &self.policies[1]);
 
-        self.policies().map(|PolicyOfHost { tracer, node, .. }| {
-            let replaced = names.as_ref().map(|names| names.replace_in(tracer));
-            replaced.as_ref().unwrap_or(tracer).evaluator_in(node, &network()).without_blocks()
+        self.policies().map(|PolicyOfHost { prepared: policy, node, .. }| {
+            let replaced = names.as_ref().map(|names| names.replace_in(policy));
+            replaced.as_ref().unwrap_or(policy).evaluator_in(node, &network()).without_blocks()
         })
     }
 
     /// Whether a packet of the present network passes only in the later state, after NAT and routing.
     fn gains(&self, sent: &Packet) -> bool {
-        let [passed, passes] = self.policies().map(|PolicyOfHost { tracer, node, .. }| {
+        let [passed, passes] = self.policies().map(|PolicyOfHost { prepared: policy, node, .. }| {
             let packet = match Connection::of(sent).arriving {
                 Some(interface) => {
                     let (client, server) = (sent.source.ip(), sent.destination.ip());
-                    tracer
+                    policy
                         .network(node)
                         .unwrap()
                         .receive(interface, message(sent), client, server)
@@ -191,7 +195,7 @@ impl Case {
                 }
                 None => sent.clone(),
             };
-            tracer.evaluator(node).passage(&packet) > Passage::Closed
+            policy.evaluator(node).passage(&packet) > Passage::Closed
         });
         passes && !passed
     }
@@ -301,7 +305,7 @@ fn message(packet: &Packet) -> Message {
 }
 
 /// The objects are written for a host with the name `h1`.
-fn tracer(objects: Changes, name: &str) -> Tracer {
+fn policy(objects: Changes, name: &str) -> PreparedPolicy {
     let rename = |object: AnyResource| {
         let text = object.to_value().to_string().replace("h1", name).replace(&format!("et{name}"), "eth1");
         AnyResource::from_value(serde_json::from_str(&text).unwrap(), Unknown::Refuse).unwrap()
@@ -309,7 +313,7 @@ fn tracer(objects: Changes, name: &str) -> Tracer {
 
     let always_open = AlwaysOpen::for_node([6443].into(), [].into());
     let member = Member { name: name.to_owned(), network: network(), always_open, ..Member::default() };
-    Tracer::new(
+    PreparedPolicy::new(
         objects.into_values().flatten().map(rename).collect(),
         &ReportedAddresses::default(),
         vec![member],

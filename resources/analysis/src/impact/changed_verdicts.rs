@@ -19,7 +19,7 @@ use crate::evaluator::{
     AddressClasses, AddressSet, Area, Difference, Dimension, Evaluator, Region, SetsInUse,
     compared_interfaces, divide,
 };
-use crate::tracer::{Comparison, Tracer};
+use crate::tracer::{Comparison, PreparedPolicy};
 
 /// Upper limit for the work on one change, in comparisons of a packet with an area. It is reached after some seconds.
 const COMPARISONS_MAX: usize = 200_000_000;
@@ -108,8 +108,8 @@ type Condition = (Area, bool);
 
 /// All connections that an endpoint of any host treats differently.
 pub(super) fn in_cluster<'a>(
-    before: &'a Tracer,
-    after: &'a Tracer,
+    before: &'a PreparedPolicy,
+    after: &'a PreparedPolicy,
     budget: &mut Budget<'_>,
 ) -> impl Iterator<Item = ChangedVerdict> {
     let may_continue = budget.may_continue;

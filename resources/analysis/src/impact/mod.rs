@@ -30,7 +30,7 @@ use self::changed_verdicts::{Budget, ChangedVerdict, in_cluster};
 use self::stand_ins::StandIns;
 use crate::access::{Addresses, Found, Group, HostSearch, Ports, Way, search_hosts};
 use crate::evaluator::{Area, Dimension, Reason};
-use crate::tracer::{Comparison, Tracer};
+use crate::tracer::{Comparison, PreparedPolicy};
 
 /// Maximum number of changes in an answer.
 const CHANGES_MAX: usize = 1_000;
@@ -89,7 +89,11 @@ pub enum Traffic {
 
 impl RuleImpact {
     /// Compares two states of a cluster. There is no result if `may_continue` returns false.
-    pub fn new(before: &Tracer, after: &Tracer, may_continue: &dyn Fn() -> bool) -> Option<RuleImpact> {
+    pub fn new(
+        before: &PreparedPolicy,
+        after: &PreparedPolicy,
+        may_continue: &dyn Fn() -> bool,
+    ) -> Option<RuleImpact> {
         let (mut impact, mut budget) = (RuleImpact::default(), Budget::new(may_continue));
         // For each change: its endpoints, each with the IP version if the change has only one.
         let mut changes: BTreeMap<VerdictChange, BTreeMap<String, Option<u8>>> = BTreeMap::new();
@@ -135,7 +139,12 @@ impl RuleImpact {
     }
 
     /// Adds the connections that the policy allows in both states, and that a host forwards in only one.
-    fn add_forwarding_for_nat(&mut self, before: &Tracer, after: &Tracer, may_continue: &dyn Fn() -> bool) {
+    fn add_forwarding_for_nat(
+        &mut self,
+        before: &PreparedPolicy,
+        after: &PreparedPolicy,
+        may_continue: &dyn Fn() -> bool,
+    ) {
         let has_other_nat = |host: &&str| before.own_nat_of(host) != after.own_nat_of(host);
         let hosts = Vec::from_iter(Comparison::new(before, after).hosts().filter(has_other_nat));
         let results = search_hosts(&[before, after], &hosts, &|_| false, may_continue, |search| {
@@ -349,7 +358,8 @@ mod tests {
             network: serde_json::from_value(network).unwrap(),
             ..Member::default()
         };
-        let without = Tracer::new(objects("Node | name: h1 | "), &ReportedAddresses::default(), vec![member]);
+        let without =
+            PreparedPolicy::new(objects("Node | name: h1 | "), &ReportedAddresses::default(), vec![member]);
 
         let nat =
             objects("NatPolicy | name: out | selector: all(), 'on': [lan0], masquerade: {outOn: [eth0]}");

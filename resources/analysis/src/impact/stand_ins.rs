@@ -12,7 +12,7 @@ use appliance_resources::{AnyResource, Kind, Rule};
 use ipnet::IpNet;
 
 use crate::evaluator::{self, Area, Changes, Dimension};
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 
 /// These stand for an address without a name. The addresses of the names follow them.
 const UNNAMED_V4: u32 = Ipv4Addr::new(240, 0, 0, 1).to_bits();
@@ -23,16 +23,16 @@ pub(super) struct StandIns(Vec<String>);
 
 impl StandIns {
     /// `None` if no rule has a name.
-    pub(super) fn of(before: &Tracer, after: &Tracer) -> Option<StandIns> {
+    pub(super) fn of(before: &PreparedPolicy, after: &PreparedPolicy) -> Option<StandIns> {
         let written = with_names(before).chain(with_names(after)).flat_map(AnyResource::domains);
         let patterns: BTreeSet<String> = written.map(|pattern| domain::canonical(pattern)).collect();
         (!patterns.is_empty()).then(|| StandIns(Vec::from_iter(patterns)))
     }
 
     /// The same policy with addresses instead of names.
-    pub(super) fn replace_in(&self, tracer: &Tracer) -> Tracer {
+    pub(super) fn replace_in(&self, prepared: &PreparedPolicy) -> PreparedPolicy {
         let mut changes = Changes::new();
-        for stored in with_names(tracer) {
+        for stored in with_names(prepared) {
             let AnyResource::GlobalNetworkPolicy(mut policy) = stored.clone() else { continue };
             for rules in [&mut policy.spec.ingress, &mut policy.spec.egress] {
                 *rules = rules.iter().flat_map(|rule| self.with_addresses(rule)).collect();
@@ -43,7 +43,7 @@ impl StandIns {
                 changes.insert(stored.key(), Some(policy));
             }
         }
-        tracer.with_changes(changes)
+        prepared.with_changes(changes)
     }
 
     /// The names at one end of these packets. There are none if that end also has addresses without a name.
@@ -96,6 +96,6 @@ fn unnamed(family: Family) -> u128 {
     family.select(UNNAMED_V4.into(), UNNAMED_V6)
 }
 
-fn with_names(tracer: &Tracer) -> impl Iterator<Item = &AnyResource> {
-    tracer.objects().with_names().filter(|object| object.kind() == Kind::GlobalNetworkPolicy)
+fn with_names(policy: &PreparedPolicy) -> impl Iterator<Item = &AnyResource> {
+    policy.objects().with_names().filter(|object| object.kind() == Kind::GlobalNetworkPolicy)
 }

@@ -20,7 +20,7 @@ use self::nodes::Nodes;
 use self::samples::Need;
 use crate::access::Inventory;
 use crate::remedy::Remedy;
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 use crate::traffic::Adviser;
 
 /// The advice for a change that would break a Kubernetes cluster.
@@ -36,8 +36,8 @@ pub struct KubernetesAdvice {
 impl KubernetesAdvice {
     /// `None` unless the change takes something from a node or from its pods. A host without an inventory counts with its last report.
     pub fn new(
-        before: &Tracer,
-        after: &Tracer,
+        before: &PreparedPolicy,
+        after: &PreparedPolicy,
         inventories: &BTreeMap<String, Inventory>,
         may_continue: &dyn Fn() -> bool,
     ) -> Option<KubernetesAdvice> {
@@ -133,7 +133,7 @@ fn rules(nodes: &Nodes<'_>) -> Vec<(&'static [Need], &'static str, RuleSpec)> {
     rules
 }
 
-fn close_forwarding(nodes: &Nodes<'_>, state: &Tracer) -> Option<Message> {
+fn close_forwarding(nodes: &Nodes<'_>, state: &PreparedPolicy) -> Option<Message> {
     let open = Vec::from_iter(nodes.names().filter(|host| !state.evaluator(host).closes_forwarding()));
     if open.is_empty() {
         return None;

@@ -10,7 +10,7 @@ use appliance_resources::services::{KUBELET_PORT, port_text};
 use ipnet::IpNet;
 
 use crate::access::Inventory;
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 
 /// The ports of every cluster. MetalLB may be installed later, and its nodes then fail to agree without any error.
 const USUAL_PORTS: [&str; 2] = ["kubeadm", "metallb"];
@@ -38,7 +38,7 @@ const DNS_CACHE_INTERFACE: &str = "nodelocaldns";
 
 /// At least one node.
 pub(super) struct Nodes<'a> {
-    state: &'a Tracer,
+    state: &'a PreparedPolicy,
     inventories: &'a BTreeMap<String, Inventory>,
     pub(super) networks: BTreeMap<&'a str, &'a HostNetwork>,
     /// Whether a member that is restricted or not protected is a node too.
@@ -46,7 +46,10 @@ pub(super) struct Nodes<'a> {
 }
 
 impl<'a> Nodes<'a> {
-    pub(super) fn find(state: &'a Tracer, inventories: &'a BTreeMap<String, Inventory>) -> Option<Nodes<'a>> {
+    pub(super) fn find(
+        state: &'a PreparedPolicy,
+        inventories: &'a BTreeMap<String, Inventory>,
+    ) -> Option<Nodes<'a>> {
         // The workloads that a user describes in YAML have the same interfaces as Calico's pods.
         let has_workloads = state.of_kind(Kind::WorkloadEndpoint).next().is_some();
         let is_node = |network: &HostNetwork| {

@@ -13,7 +13,7 @@ use ipnet::IpNet;
 use super::nodes::Nodes;
 use crate::access::stranger;
 use crate::evaluator::Reason;
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 
 const TO_KUBELET: Message =
     Message { protocol: TCP, source_port: CLIENT_PORT, port: KUBELET_PORT, icmp: None };
@@ -42,12 +42,12 @@ pub(super) struct Sample<'a> {
 }
 
 impl Sample<'_> {
-    pub(super) fn passes(&self, state: &Tracer) -> bool {
+    pub(super) fn passes(&self, state: &PreparedPolicy) -> bool {
         state.evaluator_in(self.host, self.network).verdict(&self.packet) == Verdict::Allow
     }
 
     /// Whether it also passes while forwarding is closed.
-    pub(super) fn has_rule(&self, state: &Tracer) -> bool {
+    pub(super) fn has_rule(&self, state: &PreparedPolicy) -> bool {
         let evaluator = state.evaluator_in(self.host, self.network);
         let evaluation = evaluator.evaluate(&self.packet);
 

@@ -37,8 +37,11 @@ fn advice(nodes: &[Value], labels: &str) -> Vec<String> {
     let records = (1..=nodes.len()).flat_map(|number| objects(&format!("Node | name: h{number} | ")));
     let mut stored = Vec::from_iter(records.chain(protection::policies()));
     stored.iter_mut().for_each(|object| object.set_defaults());
-    let before =
-        Tracer::new(stored, &ReportedAddresses::default(), nodes.iter().zip(1..).map(member).collect());
+    let before = PreparedPolicy::new(
+        stored,
+        &ReportedAddresses::default(),
+        nodes.iter().zip(1..).map(member).collect(),
+    );
 
     let endpoints = (1..=nodes.len()).flat_map(|number| {
         objects(&format!(

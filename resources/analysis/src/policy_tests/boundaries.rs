@@ -10,7 +10,7 @@ use appliance_resources::{AnyResource, EntityRule, Kind, Port, Rule};
 use ipnet::IpNet;
 
 use crate::evaluator::{AddressClasses, AddressSet, Objects};
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 
 /// Where the treatment of clients and servers can change.
 pub(super) struct Boundaries {
@@ -21,13 +21,13 @@ pub(super) struct Boundaries {
 
 impl Boundaries {
     /// From the networks in rules, sets, routes and NAT rules, and from the addresses of endpoints, in all these states.
-    pub(super) fn new(tracers: &[&Tracer]) -> Boundaries {
-        let states: Vec<&Objects> = tracers.iter().map(|tracer| tracer.objects()).collect();
-        let translated = tracers.iter().flat_map(|tracer| tracer.nat_nets());
+    pub(super) fn new(policies: &[&PreparedPolicy]) -> Boundaries {
+        let states: Vec<&Objects> = policies.iter().map(|policy| policy.objects()).collect();
+        let translated = policies.iter().flat_map(|policy| policy.nat_nets());
         let mut of_hosts: Vec<Vec<String>> =
             translated.map(|nets| nets.iter().map(IpNet::to_string).collect()).collect();
         of_hosts.extend(
-            tracers.iter().flat_map(|tracer| tracer.routed_networks()).map(|net| vec![net.to_string()]),
+            policies.iter().flat_map(|policy| policy.routed_networks()).map(|net| vec![net.to_string()]),
         );
         let objects = || states.iter().flat_map(|state| state.all()).map(|(_, object)| object);
         let lists: BTreeSet<&[String]> =

@@ -10,7 +10,7 @@ use appliance_resources::{OnFailure, PolicyTestCase, PolicyTestEnd};
 
 use super::ends::{End, Ends, Side, version};
 use super::outcome::{Failure, Outcome};
-use crate::tracer::{Assumptions, AtAddress, Comparison, Doubt, Peer, Question, Tracer};
+use crate::tracer::{Assumptions, AtAddress, Comparison, Doubt, Peer, PreparedPolicy, Question};
 
 /// Maximum number of connections in a case. Each takes some microseconds.
 const CASE_CONNECTIONS_MAX: usize = 1_000_000;
@@ -18,7 +18,7 @@ const CASE_CONNECTIONS_MAX: usize = 1_000_000;
 /// A case with the addresses of its ends. Its results are wrong once `may_continue` has returned false.
 pub(super) struct Case<'a> {
     spec: &'a PolicyTestCase,
-    tracer: &'a Tracer,
+    policy: &'a PreparedPolicy,
     clients: Rc<End>,
     servers: Rc<End>,
     messages: Vec<Message>,
@@ -39,7 +39,7 @@ struct Connection {
 impl<'a> Case<'a> {
     pub(super) fn new(
         spec: &'a PolicyTestCase,
-        tracer: &'a Tracer,
+        policy: &'a PreparedPolicy,
         ends: &Ends<'a>,
         may_continue: &'a dyn Fn() -> bool,
     ) -> Case<'a> {
@@ -55,7 +55,7 @@ impl<'a> Case<'a> {
         }
         Case {
             spec,
-            tracer,
+            policy,
             clients: ends.get(Side::Client, &spec.from),
             servers: ends.get(Side::Server, &spec.to),
             messages,
@@ -78,7 +78,7 @@ impl<'a> Case<'a> {
 
     /// The NAT rules with an unknown effect that the connections meet.
     pub(super) fn doubts(&self) -> BTreeSet<Doubt<'a>> {
-        self.connections().flat_map(|connection| self.tracer.doubts(&self.question(connection))).collect()
+        self.connections().flat_map(|connection| self.policy.doubts(&self.question(connection))).collect()
     }
 
     /// What a change has broken, and whether this can refuse the change.
@@ -196,8 +196,8 @@ impl<'a> Case<'a> {
     /// Connections of a host to itself do not count, because they use no interface to the network. Neither do those with its
     /// guests, unless the case names guests.
     fn has(&self, Connection { client, server, .. }: Connection) -> bool {
-        !self.tracer.is_internal(client, server)
-            && (self.names_guests() || !self.tracer.is_between_host_and_guest(client, server))
+        !self.policy.is_internal(client, server)
+            && (self.names_guests() || !self.policy.is_between_host_and_guest(client, server))
             && self.clients.addresses.contains(&client)
             && self.servers.addresses.contains(&server)
     }
@@ -218,7 +218,7 @@ impl<'a> Case<'a> {
     }
 
     fn is_as_expected(&self, connection: Connection) -> bool {
-        self.tracer.verdict(&self.question(connection)) == Ok(Some(self.spec.expect))
+        self.policy.verdict(&self.question(connection)) == Ok(Some(self.spec.expect))
     }
 
     fn is_too_large(&self) -> bool {
@@ -284,7 +284,7 @@ impl<'a> Case<'a> {
     fn failure(&self, connection: Connection) -> Outcome {
         let Connection { client, server, message } = connection;
         let (from, to) = (message.client(client), message.server(server));
-        match self.tracer.answer(&self.question(connection)) {
+        match self.policy.answer(&self.question(connection)) {
             Ok(answer) => Outcome::Failed(Box::new(Failure { from, to, expected: self.spec.expect, answer })),
             Err(error) => Outcome::Unknown(format!("{from} -> {to}: {}", error.reason)),
         }

@@ -12,11 +12,11 @@ use appliance_resources::{AnyResource, Kind, PolicyTestEnd, ResourceKey, Selecto
 
 use super::boundaries::Boundaries;
 use crate::evaluator::AllLabels;
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 
 /// Finds the addresses in one state of the cluster.
 pub(super) struct Ends<'a> {
-    tracer: &'a Tracer,
+    policy: &'a PreparedPolicy,
     endpoints: Vec<Endpoint<'a>>,
     pub(super) boundaries: &'a Boundaries,
     /// Many cases have the same ends.
@@ -64,8 +64,8 @@ pub(super) struct End {
 }
 
 impl<'a> Ends<'a> {
-    pub(super) fn new(tracer: &'a Tracer, boundaries: &'a Boundaries) -> Ends<'a> {
-        let objects = tracer.objects();
+    pub(super) fn new(policy: &'a PreparedPolicy, boundaries: &'a Boundaries) -> Ends<'a> {
+        let objects = policy.objects();
         let endpoint = |(key, object): (&'a ResourceKey, &'a AnyResource)| {
             let (labels, nets) = match object {
                 AnyResource::HostEndpoint(found) => {
@@ -89,7 +89,7 @@ impl<'a> Ends<'a> {
             Some(Endpoint { key, labels, nets, whole_host, protected_host })
         };
         Ends {
-            tracer,
+            policy,
             endpoints: objects.all().filter_map(endpoint).collect(),
             boundaries,
             known: RefCell::default(),
@@ -123,7 +123,7 @@ impl<'a> Ends<'a> {
         match wanted {
             Wanted::Nets(nets) => {
                 let nets = nets.iter().filter_map(|net| parse_net(net));
-                let names_guests = nets.clone().any(|net| self.tracer.has_only_guests(net));
+                let names_guests = nets.clone().any(|net| self.policy.has_only_guests(net));
                 End {
                     names_guests,
                     addresses: nets.flat_map(|net| self.boundaries.parts(net)).collect(),
@@ -147,22 +147,22 @@ impl<'a> Ends<'a> {
             let mut addresses: Vec<IpAddr> =
                 endpoint.nets.iter().filter_map(|net| parse_net(net)).map(|net| net.addr()).collect();
             if let Some(host) = endpoint.whole_host {
-                addresses.retain(|address| !self.tracer.is_only_for_guests(host, *address));
+                addresses.retain(|address| !self.policy.is_only_for_guests(host, *address));
             }
             match endpoint.protected_host {
                 _ if !endpoint.nets.is_empty() => {}
                 None => end.unknown = Some(endpoint.key.clone()),
                 // Until the host has reported its addresses, a write must not open it without a test.
-                Some(host) => addresses = self.tracer.addresses_of(host),
+                Some(host) => addresses = self.policy.addresses_of(host),
             }
 
             let mut is_unreported = endpoint.nets.is_empty() && addresses.is_empty();
             if let (Side::Client, Some(host)) = (side, endpoint.protected_host) {
-                if self.tracer.awaits_site(host, &endpoint.labels) {
+                if self.policy.awaits_site(host, &endpoint.labels) {
                     addresses.clear();
                     is_unreported = true;
                 } else {
-                    addresses = self.tracer.client_addresses(host, addresses);
+                    addresses = self.policy.client_addresses(host, addresses);
                     is_unreported &= addresses.is_empty();
                 }
             }

@@ -1,7 +1,7 @@
 //! Runs the cases of PolicyTests: do all connections of a case have the expected verdict?
 //!
 //! ```text
-//!   case ─► ends: addresses of clients and servers ─► each pair, each port ─► Tracer ─► Outcome
+//!   case ─► ends: addresses of clients and servers ─► each pair, each port ─► PreparedPolicy ─► Outcome
 //! ```
 //!
 //! A network can have more addresses than can be tried, so `boundaries` chooses one of those that policy treats alike.
@@ -26,7 +26,7 @@ use self::boundaries::Boundaries;
 use self::case::Case;
 use self::ends::{Ends, Side};
 use self::outcome::Outcome;
-use crate::tracer::{Comparison, Doubt, DoubtKind, Tracer};
+use crate::tracer::{Comparison, Doubt, DoubtKind, PreparedPolicy};
 
 /// Upper limit for the connections in all cases of a cluster. To try them takes about half a minute.
 const CONNECTIONS_MAX: usize = 10_000_000;
@@ -63,25 +63,25 @@ impl From<TooLarge> for Message {
 /// Runs all cases of all tests among the objects of a cluster.
 ///
 /// This can take minutes. `may_continue` is called often. Once it returns false it must do so again, and there is no result.
-pub fn run(tracer: &Tracer, may_continue: &dyn Fn() -> bool) -> Option<Vec<CaseReport>> {
-    let boundaries = boundaries(&[tracer]);
-    let ends = Ends::new(tracer, &boundaries);
+pub fn run(policy: &PreparedPolicy, may_continue: &dyn Fn() -> bool) -> Option<Vec<CaseReport>> {
+    let boundaries = boundaries(&[policy]);
+    let ends = Ends::new(policy, &boundaries);
     let report = |(test, index, spec)| {
-        let outcome = Case::new(spec, tracer, &ends, may_continue).run();
+        let outcome = Case::new(spec, policy, &ends, may_continue).run();
         may_continue().then(|| CaseReport::new(test, index, &outcome))
     };
-    cases(tracer).map(report).collect()
+    cases(policy).map(report).collect()
 }
 
 /// A warning for each table whose NAT rules may translate a connection of a test in a way that is not known.
-pub fn nat_warnings(tracer: &Tracer, may_continue: &dyn Fn() -> bool) -> Vec<String> {
-    if !tracer.has_unknown_nat() {
+pub fn nat_warnings(policy: &PreparedPolicy, may_continue: &dyn Fn() -> bool) -> Vec<String> {
+    if !policy.has_unknown_nat() {
         return Vec::new();
     }
 
-    let boundaries = boundaries(&[tracer]);
-    let ends = Ends::new(tracer, &boundaries);
-    let doubts = cases(tracer).flat_map(|(.., spec)| Case::new(spec, tracer, &ends, may_continue).doubts());
+    let boundaries = boundaries(&[policy]);
+    let ends = Ends::new(policy, &boundaries);
+    let doubts = cases(policy).flat_map(|(.., spec)| Case::new(spec, policy, &ends, may_continue).doubts());
 
     let warning = |Doubt { node, table, kind }| match kind {
         DoubtKind::Destination => {
@@ -103,28 +103,28 @@ pub fn nat_warnings(tracer: &Tracer, may_continue: &dyn Fn() -> bool) -> Vec<Str
 }
 
 /// Checks the size of the tests, without trying a connection.
-pub fn check_size(tracer: &Tracer, may_continue: &dyn Fn() -> bool) -> Result<(), TooLarge> {
-    let connections = connections(tracer, &boundaries(&[tracer]), may_continue);
+pub fn check_size(policy: &PreparedPolicy, may_continue: &dyn Fn() -> bool) -> Result<(), TooLarge> {
+    let connections = connections(policy, &boundaries(&[policy]), may_continue);
     if connections > CONNECTIONS_MAX { Err(TooLarge::Tests(connections)) } else { Ok(()) }
 }
 
 /// The number of cases in all tests.
-pub fn count(tracer: &Tracer) -> usize {
-    cases(tracer).count()
+pub fn count(policy: &PreparedPolicy) -> usize {
+    cases(policy).count()
 }
 
 /// The tests for one change. Several threads can share it.
 pub struct Check<'a> {
-    before: &'a Tracer,
-    after: &'a Tracer,
+    before: &'a PreparedPolicy,
+    after: &'a PreparedPolicy,
     boundaries: Boundaries,
 }
 
 impl<'a> Check<'a> {
     /// Refuses a change whose tests would take too long. Tests that are too large already can be deleted or shortened.
     pub fn new(
-        before: &'a Tracer,
-        after: &'a Tracer,
+        before: &'a PreparedPolicy,
+        after: &'a PreparedPolicy,
         may_continue: &dyn Fn() -> bool,
     ) -> Result<Check<'a>, TooLarge> {
         let check = Check { before, after, boundaries: boundaries(&[before, after]) };
@@ -193,15 +193,15 @@ impl<'a> Check<'a> {
     }
 }
 
-fn connections(tracer: &Tracer, boundaries: &Boundaries, may_continue: &dyn Fn() -> bool) -> usize {
-    let ends = Ends::new(tracer, boundaries);
-    let all = cases(tracer).take_while(|_| may_continue());
-    all.map(|(.., spec)| Case::new(spec, tracer, &ends, may_continue).size()).fold(0, usize::saturating_add)
+fn connections(policy: &PreparedPolicy, boundaries: &Boundaries, may_continue: &dyn Fn() -> bool) -> usize {
+    let ends = Ends::new(policy, boundaries);
+    let all = cases(policy).take_while(|_| may_continue());
+    all.map(|(.., spec)| Case::new(spec, policy, &ends, may_continue).size()).fold(0, usize::saturating_add)
 }
 
 /// Each case with its test and its position.
-fn cases(tracer: &Tracer) -> impl Iterator<Item = (&PolicyTest, usize, &PolicyTestCase)> {
-    let tests = tracer.objects().of_kind(Kind::PolicyTest).filter_map(|(_, object)| match object {
+fn cases(policy: &PreparedPolicy) -> impl Iterator<Item = (&PolicyTest, usize, &PolicyTestCase)> {
+    let tests = policy.objects().of_kind(Kind::PolicyTest).filter_map(|(_, object)| match object {
         AnyResource::PolicyTest(test) => Some(test),
         _ => None,
     });
@@ -209,7 +209,7 @@ fn cases(tracer: &Tracer) -> impl Iterator<Item = (&PolicyTest, usize, &PolicyTe
 }
 
 /// Whether another state has this case, at any position in the same test.
-fn has_case(state: &Tracer, test: &PolicyTest, index: usize) -> bool {
+fn has_case(state: &PreparedPolicy, test: &PolicyTest, index: usize) -> bool {
     let key = ResourceKey::global(Kind::PolicyTest, &test.metadata.name);
     let Some(AnyResource::PolicyTest(other)) = state.objects().get(&key) else { return false };
     let (case, cases) = (&test.spec.cases[index], &other.spec.cases);
@@ -217,7 +217,7 @@ fn has_case(state: &Tracer, test: &PolicyTest, index: usize) -> bool {
 }
 
 /// The boundaries in all states, so that the same addresses are tried in each.
-fn boundaries(states: &[&Tracer]) -> Boundaries {
+fn boundaries(states: &[&PreparedPolicy]) -> Boundaries {
     let mut all = states.iter().flat_map(|state| cases(state));
     let are_needed = all.any(|(.., case)| {
         case.expect == Verdict::Deny || !case.from.nets.is_empty() || !case.to.nets.is_empty()

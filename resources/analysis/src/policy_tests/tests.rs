@@ -14,17 +14,17 @@ const HOSTS: &str = "
     GlobalNetworkPolicy | name: metrics | selector: role == 'web', ingress: [{action: Allow, protocol: TCP, source: {selector: role == 'prometheus'}, destination: {ports: [9100]}}, {action: Allow, protocol: TCP, source: {nets: [192.0.2.16/28]}}]
     GlobalNetworkPolicy | name: out | selector: role == 'prometheus', egress: [{action: Allow}]";
 
-fn run(tracer: &Tracer) -> Vec<CaseReport> {
-    super::run(tracer, &|| true).expect("a result")
+fn run(policy: &PreparedPolicy) -> Vec<CaseReport> {
+    super::run(policy, &|| true).expect("a result")
 }
 
-fn broken(before: &Tracer, after: &Tracer) -> Vec<CaseReport> {
+fn broken(before: &PreparedPolicy, after: &PreparedPolicy) -> Vec<CaseReport> {
     super::Check::new(before, after, &|| true).expect("small tests").broken(&|| true).expect("a result")
 }
 
-fn cluster(text: &str, case: &str) -> Tracer {
+fn cluster(text: &str, case: &str) -> PreparedPolicy {
     let objects = objects(&format!("{text}\nPolicyTest | name: t | cases: [{case}]"));
-    Tracer::new(objects, &ReportedAddresses::default(), Vec::new())
+    PreparedPolicy::new(objects, &ReportedAddresses::default(), Vec::new())
 }
 
 fn check(case: &str, expected: &str) {
@@ -169,7 +169,7 @@ fn new_case_only_causes_a_warning() {
 }
 
 /// 100 hosts, and tests with `millions` cases of a million connections, and then the cases `more`.
-fn mesh(millions: usize, more: &str) -> Tracer {
+fn mesh(millions: usize, more: &str) -> PreparedPolicy {
     let host = |n| {
         format!("HostEndpoint | name: h{n} | node: h{n}, interfaceName: eth0, expectedIPs: [10.0.0.{n}]\n")
     };
@@ -182,7 +182,7 @@ fn mesh(millions: usize, more: &str) -> Tracer {
 
 const ONE_CONNECTION: &str = "{from: {endpoint: h1}, to: {endpoint: h2}, ports: [80], expect: Allow}";
 
-fn size_of_change(before: &Tracer, change: &str) -> Result<(), TooLarge> {
+fn size_of_change(before: &PreparedPolicy, change: &str) -> Result<(), TooLarge> {
     let after =
         before.with_changes(objects(change).into_iter().map(|object| (object.key(), Some(object))).collect());
     Check::new(before, &after, &|| true).map(drop)
@@ -226,7 +226,7 @@ fn run_stops_inside_a_case() {
 fn large_network_set_is_one_class_of_addresses() {
     let nets: Vec<String> = (0..200).map(|number| format!("198.51.{number}.1")).collect();
     let set = objects(&format!("GlobalNetworkSet | name: blocked | nets: [{}]", nets.join(", ")));
-    let cluster = Tracer::new(set, &ReportedAddresses::default(), Vec::new());
+    let cluster = PreparedPolicy::new(set, &ReportedAddresses::default(), Vec::new());
     let parts: Vec<String> = Boundaries::new(&[&cluster])
         .parts("0.0.0.0/0".parse().unwrap())
         .map(|part| part.to_string())
@@ -248,7 +248,8 @@ fn check_of_a_change_agrees_with_two_complete_runs() {
         }
     }
     let test = objects(&format!("PolicyTest | name: t | cases: [{}]", cases.join(", ")));
-    let prepare = |objects: Vec<AnyResource>| Tracer::new(objects, &ReportedAddresses::default(), Vec::new());
+    let prepare =
+        |objects: Vec<AnyResource>| PreparedPolicy::new(objects, &ReportedAddresses::default(), Vec::new());
     let mut count = 0;
     for seed in 0..60 {
         let mut random = RandomPolicy::new(seed);

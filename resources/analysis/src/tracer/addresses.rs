@@ -5,10 +5,10 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use super::Tracer;
+use super::PreparedPolicy;
 use super::topology::Known;
 
-impl Tracer {
+impl PreparedPolicy {
     /// The known addresses of a host, such as those at which the other members reach it.
     pub(crate) fn addresses_of(&self, node: &str) -> Vec<IpAddr> {
         let sites = self.topology.of_node(node).into_iter();

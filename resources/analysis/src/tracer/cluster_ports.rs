@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use super::Tracer;
+use super::PreparedPolicy;
 use crate::evaluator::Changes;
 
-impl Tracer {
+impl PreparedPolicy {
     /// The same cluster, in which a node listens on these ports. `None` if that makes no difference.
-    pub fn with_cluster_ports(&self, node: &str, ports: &BTreeSet<u16>) -> Option<Tracer> {
+    pub fn with_cluster_ports(&self, node: &str, ports: &BTreeSet<u16>) -> Option<PreparedPolicy> {
         Some(self.changed(&self.topology.with_cluster_ports(node, ports)?, Changes::new()))
     }
 }

@@ -10,13 +10,13 @@ use appliance_resources::network::OWN_NAT_TABLE;
 use appliance_resources::packet::Packet;
 use appliance_resources::packet::always_open::AlwaysOpen;
 
-use super::Tracer;
+use super::PreparedPolicy;
 use crate::evaluator::{Difference, PolicyOutline};
 
 /// Two states of a cluster.
 pub(crate) struct Comparison<'t> {
-    before: &'t Tracer,
-    after: &'t Tracer,
+    before: &'t PreparedPolicy,
+    after: &'t PreparedPolicy,
     /// The difference at each host, from the first question about it on.
     hosts: BTreeMap<&'t str, OnceCell<Rc<Difference<'t>>>>,
     /// Many cases ask about the same addresses.
@@ -42,7 +42,7 @@ pub(crate) struct HostOutline<'t> {
     nat: &'t [NatRule],
 }
 
-impl Tracer {
+impl PreparedPolicy {
     /// The outline and the addresses of each of these hosts.
     pub(crate) fn outlines(&self, hosts: &[&str]) -> Vec<(HostOutline<'_>, Vec<IpAddr>)> {
         let mut outlines = Vec::new();
@@ -70,7 +70,7 @@ impl Tracer {
 }
 
 impl<'t> Comparison<'t> {
-    pub(crate) fn new(before: &'t Tracer, after: &'t Tracer) -> Comparison<'t> {
+    pub(crate) fn new(before: &'t PreparedPolicy, after: &'t PreparedPolicy) -> Comparison<'t> {
         let nodes = before.topology.nodes().chain(after.topology.nodes());
         Comparison {
             before,

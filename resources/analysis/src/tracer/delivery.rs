@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::rule::verdict::Verdict;
 
-use super::Tracer;
+use super::PreparedPolicy;
 use super::question::Question;
 use super::route::{Route, Search};
 use crate::evaluator::{ConnectionEvaluation, Steps};
@@ -18,7 +18,7 @@ pub struct Delivery<'t> {
     pub connection: ConnectionEvaluation<'t>,
 }
 
-impl Tracer {
+impl PreparedPolicy {
     /// One delivery for each route that meets a host. An end without a known address has no routes. `None` if there are too many.
     pub fn deliveries(&self, question: &Question) -> Option<Vec<Delivery<'_>>> {
         let mut routes = Vec::new();

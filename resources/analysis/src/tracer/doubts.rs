@@ -9,7 +9,7 @@ use appliance_resources::protection::endpoint_key;
 use appliance_resources::rule::verdict::Verdict;
 use serde::{Deserialize, Serialize};
 
-use super::Tracer;
+use super::PreparedPolicy;
 use super::question::Question;
 use super::route::{Hop, Route};
 use crate::evaluator::{Changes, Steps};
@@ -72,7 +72,7 @@ impl PortRules {
     }
 }
 
-impl Tracer {
+impl PreparedPolicy {
     /// The hosts at which the connection meets an outline. Only they know where it goes.
     pub fn hosts_with_outlines(&self, question: &Question) -> BTreeSet<String> {
         let outlines = self.doubts(question).into_iter().filter(|doubt| doubt.kind == DoubtKind::Outline);
@@ -81,7 +81,7 @@ impl Tracer {
     }
 
     /// The same cluster with the rules that some hosts have told for one port.
-    pub fn with_port_rules(&self, port: u16, rules: &BTreeMap<String, PortRules>) -> Tracer {
+    pub fn with_port_rules(&self, port: u16, rules: &BTreeMap<String, PortRules>) -> PreparedPolicy {
         let hosts = self.topology.with_networks(|node, network| {
             if let Some(rules) = rules.get(node) {
                 rules.replace(network, port);

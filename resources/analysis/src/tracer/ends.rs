@@ -11,7 +11,7 @@ use appliance_resources::rule::domain;
 use appliance_resources::{AnyResource, HostEndpoint, Kind, Message, ResourceKey, Rule};
 use ipnet::IpNet;
 
-use super::Tracer;
+use super::PreparedPolicy;
 use super::question::{Peer, Question, QuestionError};
 use super::topology::{Site, prefer};
 
@@ -41,7 +41,7 @@ impl<'t> End<'t> {
     }
 }
 
-impl Tracer {
+impl PreparedPolicy {
     /// The clients and servers that a question can mean.
     pub(super) fn pairs(&self, question: &Question) -> Result<Vec<Pair<'_>>, QuestionError> {
         let clients = self.ends("from", &question.from, question)?;

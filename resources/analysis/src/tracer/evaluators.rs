@@ -7,10 +7,10 @@ use std::sync::Arc;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::{AnyResource, HostEndpoint, Kind};
 
-use super::Tracer;
+use super::PreparedPolicy;
 use crate::evaluator::{Evaluator, Host, KernelForwarding, LinkLocalHosts};
 
-impl Tracer {
+impl PreparedPolicy {
     /// The policy for a host whose interfaces the caller knows.
     pub fn evaluator_for(&self, host: Host) -> Evaluator {
         let find = || Arc::new(LinkLocalHosts::new(self.objects(), Arc::clone(&self.topology.reported)));

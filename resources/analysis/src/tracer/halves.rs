@@ -6,27 +6,27 @@ use appliance_resources::packet::origin::Reference;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::rule_text::RuleText;
 
-use super::Tracer;
+use super::PreparedPolicy;
 use super::answer::{self, DecidedBy, Half};
 use super::route::{Hop, Route};
 use crate::evaluator::{Evaluation, StageTrace};
 use crate::words;
 
 /// What each endpoint on the route does with the packet, and with the answer if it is denied.
-pub(super) fn halves(tracer: &Tracer, route: &Route<'_>, each_rule: bool) -> Vec<Half> {
+pub(super) fn halves(policy: &PreparedPolicy, route: &Route<'_>, each_rule: bool) -> Vec<Half> {
     let mut halves = Vec::new();
     for hop in &route.hops {
         let evaluation = &hop.evaluation;
-        halves.extend(halves_of(tracer, hop, &evaluation.request, false, each_rule));
+        halves.extend(halves_of(policy, hop, &evaluation.request, false, each_rule));
         if let Some(reply) = evaluation.denied_reply() {
-            halves.extend(halves_of(tracer, hop, reply, true, each_rule));
+            halves.extend(halves_of(policy, hop, reply, true, each_rule));
         }
     }
     halves
 }
 
 fn halves_of(
-    tracer: &Tracer,
+    policy: &PreparedPolicy,
     hop: &Hop<'_>,
     evaluation: &Evaluation<'_>,
     reply: bool,
@@ -39,7 +39,7 @@ fn halves_of(
     };
     let is_forwarded_freely = matches!(path, Path::Through { .. })
         && evaluation.verdict == Verdict::Allow
-        && tracer.evaluator(hop.node).has_open_forwarding();
+        && policy.evaluator(hop.node).has_open_forwarding();
 
     let mut halves = Vec::new();
     for stages in evaluation.stages.chunk_by(same) {
@@ -77,7 +77,7 @@ fn halves_of(
     halves
 }
 
-impl Tracer {
+impl PreparedPolicy {
     /// Gives each step the content of its rule.
     pub(super) fn add_rules(&self, half: &mut Half) {
         for step in &mut half.steps {

@@ -6,7 +6,7 @@
 //!   Question ───────────────────────┘
 //! ```
 //!
-//! [`Tracer::new`] prepares the objects once for many questions. [`crate::evaluator`] decides what one host does with a packet;
+//! [`PreparedPolicy::new`] prepares the objects once for many questions. [`crate::evaluator`] decides what one host does with a packet;
 //! `route` finds the hosts and interfaces on the way of the packet, and `verdict` puts their verdicts together.
 
 mod addresses;
@@ -66,7 +66,7 @@ use crate::evaluator::{Changes, ClusterPolicy, Evaluator, LinkLocalHosts, Object
 
 /// The policy of a whole cluster, prepared for many questions.
 #[derive(Default)]
-pub struct Tracer {
+pub struct PreparedPolicy {
     policy: ClusterPolicy,
     topology: Topology,
     /// The policy of each host, from the first question about it on.
@@ -74,28 +74,37 @@ pub struct Tracer {
     link_local_hosts: OnceLock<Arc<LinkLocalHosts>>,
 }
 
-impl Tracer {
+impl PreparedPolicy {
     /// Prepares the objects of a cluster, the addresses that its hosts report, and its members. Without members, every node that
     /// an endpoint names counts as one.
-    pub fn new(objects: Vec<AnyResource>, reported: &ReportedAddresses, members: Vec<Member>) -> Tracer {
+    pub fn new(
+        objects: Vec<AnyResource>,
+        reported: &ReportedAddresses,
+        members: Vec<Member>,
+    ) -> PreparedPolicy {
         let objects = objects.into_iter().map(|object| (object.key(), Some(object))).collect();
-        Tracer::default().with_hosts(reported, members, objects)
+        PreparedPolicy::default().with_hosts(reported, members, objects)
     }
 
-    /// The same cluster after a change. This is faster than [`Tracer::new`], because the other objects stay prepared.
-    pub fn with_changes(&self, changes: Changes) -> Tracer {
+    /// The same cluster after a change. This is faster than [`PreparedPolicy::new`], because the other objects stay prepared.
+    pub fn with_changes(&self, changes: Changes) -> PreparedPolicy {
         self.changed(&self.topology, changes)
     }
 
     /// The same, if members or reported addresses have changed too. `changes` must have all HostEndpoints, because those of this
-    /// tracer contain the old addresses.
-    pub fn with_hosts(&self, reported: &ReportedAddresses, members: Vec<Member>, changes: Changes) -> Tracer {
+    /// policy contain the old addresses.
+    pub fn with_hosts(
+        &self,
+        reported: &ReportedAddresses,
+        members: Vec<Member>,
+        changes: Changes,
+    ) -> PreparedPolicy {
         self.changed(&Topology::new(reported, members), changes)
     }
 
-    fn changed(&self, hosts: &Topology, mut changes: Changes) -> Tracer {
+    fn changed(&self, hosts: &Topology, mut changes: Changes) -> PreparedPolicy {
         changes.values_mut().flatten().for_each(|object| hosts.reported.complete(object));
-        Tracer::of(hosts, self.policy.with_changes(changes))
+        PreparedPolicy::of(hosts, self.policy.with_changes(changes))
     }
 
     /// The key of the NatPolicy from which the policy with this key is derived. `None` for any other object.
@@ -104,14 +113,14 @@ impl Tracer {
     }
 
     /// The same cluster, in which some hosts enforce objects of their own too.
-    pub fn with_local_rules(&self, hosts: BTreeMap<String, Changes>) -> Tracer {
-        let mut tracer = self.with_changes(Changes::new());
+    pub fn with_local_rules(&self, hosts: BTreeMap<String, Changes>) -> PreparedPolicy {
+        let mut policy = self.with_changes(Changes::new());
         for (node, objects) in hosts {
-            if let Some(evaluator) = tracer.evaluators.get_mut(&node) {
+            if let Some(evaluator) = policy.evaluators.get_mut(&node) {
                 *evaluator = self.with_changes(objects).new_evaluator(&node).into();
             }
         }
-        tracer
+        policy
     }
 
     /// Whether the same rules and blocks are in force at this time.
@@ -120,20 +129,20 @@ impl Tracer {
     }
 
     /// The same cluster at this time. `None` if that makes no difference.
-    pub fn at(&self, now: Time) -> Option<Tracer> {
-        Some(Tracer::of(&self.topology, self.policy.at(now)?))
+    pub fn at(&self, now: Time) -> Option<PreparedPolicy> {
+        Some(PreparedPolicy::of(&self.topology, self.policy.at(now)?))
     }
 
-    fn of(hosts: &Topology, policy: ClusterPolicy) -> Tracer {
+    fn of(hosts: &Topology, policy: ClusterPolicy) -> PreparedPolicy {
         let mut topology = hosts.with_objects(&policy.objects);
         topology.add_own_nat(&policy);
 
         let evaluators = topology.nodes().map(|node| (node.to_owned(), OnceLock::new())).collect();
-        Tracer { policy, topology, evaluators, link_local_hosts: OnceLock::new() }
+        PreparedPolicy { policy, topology, evaluators, link_local_hosts: OnceLock::new() }
     }
 
     /// The same cluster as if no host translated destinations. `None` if none does.
-    pub fn without_nat(&self) -> Option<Tracer> {
+    pub fn without_nat(&self) -> Option<PreparedPolicy> {
         let translates =
             self.topology.networks().any(|network| !network.nat.is_empty() || !network.output_nat.is_empty());
         let clear = |_: &str, network: &mut HostNetwork| {
@@ -192,7 +201,7 @@ impl Tracer {
     }
 
     /// The same cluster, in which a host without a HostEndpoint is protected. `None` for any other host.
-    pub fn as_if_protected(&self, node: &str) -> Option<Tracer> {
+    pub fn as_if_protected(&self, node: &str) -> Option<PreparedPolicy> {
         let objects = std::iter::once(self.future_endpoint(node)?).chain(protection::policies());
         let missing = objects.filter(|object| self.object(&object.key()).is_none());
 
@@ -245,7 +254,7 @@ impl Tracer {
     }
 
     /// The same cluster after the end of all observation, and with these staged policies enforced.
-    pub fn as_if_enforced(&self, staged: &[AnyResource]) -> Tracer {
+    pub fn as_if_enforced(&self, staged: &[AnyResource]) -> PreparedPolicy {
         let mut changes = Changes::new();
         for (key, object) in self.objects().of_kind(Kind::HostEndpoint) {
             let mut enforced = object.clone();

@@ -12,7 +12,7 @@ use crate::policy_tests;
 const STRANGER: &str = "198.51.100.7";
 
 /// Two nodes of Kubernetes. `a` has these fields in its description, and both allow all that the rules `denied` do not name.
-fn cluster(of_a: &Value, denied: &[&str], tests: &str) -> Tracer {
+fn cluster(of_a: &Value, denied: &[&str], tests: &str) -> PreparedPolicy {
     let mut a = host("a", "eth0=10.0.0.1/24 cni0=10.42.1.1/24");
     let interfaces = vec!["eth0".to_owned()];
     let to_b =
@@ -37,7 +37,7 @@ fn cluster(of_a: &Value, denied: &[&str], tests: &str) -> Tracer {
          HostEndpoint | name: b-all | node: b, interfaceName: '*'
          GlobalNetworkPolicy | name: p | applyOnForward: true, ingress: [{denied}{{action: Allow}}], egress: [{{action: Allow}}]{tests}"
     );
-    Tracer::new(objects(&policy), &reported, members)
+    PreparedPolicy::new(objects(&policy), &reported, members)
 }
 
 /// The NodePort 30080 has one pod on each node, and marks its connections.
@@ -63,8 +63,8 @@ fn policy_test(port: u16, expect: &str) -> String {
     )
 }
 
-fn ask(tracer: &Tracer, from: &str, to: &str) -> Answer {
-    tracer.answer(&Question::new(from, to).unwrap()).unwrap()
+fn ask(policy: &PreparedPolicy, from: &str, to: &str) -> Answer {
+    policy.answer(&Question::new(from, to).unwrap()).unwrap()
 }
 
 fn choices(answer: &Answer) -> Vec<(&str, Verdict)> {
@@ -97,10 +97,10 @@ fn service_is_allowed_only_if_all_its_pods_are() {
 #[test]
 fn connection_of_a_host_to_a_pod_meets_the_node_of_that_pod() {
     let denied = ["source: {nets: [10.0.0.1/32]}, destination: {nets: [10.42.2.5/32]}"];
-    let tracer = cluster(&json!({}), &denied, "");
+    let policy = cluster(&json!({}), &denied, "");
 
-    assert_eq!(ask(&tracer, "10.0.0.1", "10.42.2.5:80").verdict, Some(Verdict::Deny));
-    assert_eq!(ask(&tracer, "10.0.0.1", "10.42.2.6:80").verdict, Some(Verdict::Allow));
+    assert_eq!(ask(&policy, "10.0.0.1", "10.42.2.5:80").verdict, Some(Verdict::Deny));
+    assert_eq!(ask(&policy, "10.0.0.1", "10.42.2.6:80").verdict, Some(Verdict::Allow));
 }
 
 #[test]
@@ -126,10 +126,10 @@ fn second_host_sees_the_masqueraded_source() {
 
     let of_marked =
         json!({"nat": [node_port()], "sourceNat": masquerading(&json!({"mark": {"mask": 1, "value": 1}}))});
-    let tracer = cluster(&of_marked, &denied, "");
-    let answer = ask(&tracer, STRANGER, "10.0.0.1:30080");
+    let policy = cluster(&of_marked, &denied, "");
+    let answer = ask(&policy, STRANGER, "10.0.0.1:30080");
     assert_eq!(choices(&answer), [("10.42.1.5:80", Verdict::Allow), ("10.42.2.5:80", Verdict::Deny)]);
-    assert_eq!(ask(&tracer, "10.42.1.5", "10.0.0.2:9100").verdict, Some(Verdict::Allow));
+    assert_eq!(ask(&policy, "10.42.1.5", "10.0.0.2:9100").verdict, Some(Verdict::Allow));
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn only_packets_that_can_reach_an_unknown_rule_are_uncertain() {
     let unknown =
         json!({"table": "ip nat", "conditions": [{"ports": [[7030, 7030]]}, "unknown"], "target": null});
     let of_a = json!({"nat": [unknown], "sourceNat": masquerading(&json!("unknown"))});
-    let tracer = cluster(&of_a, &[], "");
+    let policy = cluster(&of_a, &[], "");
 
     for (from, to, is_uncertain) in [
         (STRANGER, "10.0.0.1:7030", true),
@@ -148,7 +148,7 @@ fn only_packets_that_can_reach_an_unknown_rule_are_uncertain() {
         ("10.42.1.5", "198.51.100.7:80", false),
         ("10.0.0.1", "10.0.0.2:80", false),
     ] {
-        let answer = ask(&tracer, from, to);
+        let answer = ask(&policy, from, to);
         assert_eq!(
             (answer.verdict, answer.is_uncertain),
             (Some(Verdict::Allow), is_uncertain),
@@ -158,8 +158,8 @@ fn only_packets_that_can_reach_an_unknown_rule_are_uncertain() {
     }
 
     for (port, count) in [(7030, 1), (7031, 0)] {
-        let tracer = cluster(&of_a, &[], &policy_test(port, "Allow"));
-        assert_eq!(policy_tests::nat_warnings(&tracer, &|| true).len(), count, "{port}");
+        let policy = cluster(&of_a, &[], &policy_test(port, "Allow"));
+        assert_eq!(policy_tests::nat_warnings(&policy, &|| true).len(), count, "{port}");
     }
 }
 
@@ -171,11 +171,11 @@ fn rules_of_the_host_replace_an_outline_for_their_port() {
     assert_eq!(Vec::from_iter(stored.hosts_with_outlines(&question)), ["a"]);
 
     let present = serde_json::from_value(json!({"nat": [node_port()]})).unwrap();
-    let tracer = stored.with_port_rules(30080, &[("a".to_owned(), PortRules::new(&present, 30080))].into());
+    let policy = stored.with_port_rules(30080, &[("a".to_owned(), PortRules::new(&present, 30080))].into());
 
-    let answer = tracer.answer(&question).unwrap();
+    let answer = policy.answer(&question).unwrap();
     assert!(!answer.is_uncertain && answer.notes[0].contains("one of 2 targets"), "{answer:?}");
-    assert!(ask(&tracer, STRANGER, "10.0.0.1:30081").is_uncertain);
+    assert!(ask(&policy, STRANGER, "10.0.0.1:30081").is_uncertain);
 }
 
 #[test]
@@ -189,13 +189,13 @@ fn restricted_host_cannot_claim_another_source_or_destination() {
             let HostNetwork { output_nat, source_nat, .. } = serde_json::from_value(claim.clone()).unwrap();
             a.network = HostNetwork { output_nat, source_nat, ..a.network };
 
-            let tracer = Tracer::new(
+            let policy = PreparedPolicy::new(
                 Vec::new(),
                 &ReportedAddresses::default(),
                 vec![a, host("b", "eth0=10.0.0.2/24")],
             );
             let last =
-                tracer.ways(&Question::new("10.0.0.1", "10.0.0.2:80").unwrap()).remove(0).pop().unwrap();
+                policy.ways(&Question::new("10.0.0.1", "10.0.0.2:80").unwrap()).remove(0).pop().unwrap();
             format!("{} at {}", last.packet.source.ip(), last.host)
         };
 

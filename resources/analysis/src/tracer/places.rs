@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use appliance_resources::packet::CLIENT_PORT;
 
 use super::verdict::NO_COMMON_VERSION;
-use super::{Peer, Question, QuestionError, Tracer};
+use super::{Peer, PreparedPolicy, Question, QuestionError};
 
 /// The hosts and the addresses for a live trace.
 #[derive(Debug, Default)]
@@ -17,7 +17,7 @@ pub struct Places {
     pub pairs: BTreeSet<(SocketAddr, SocketAddr)>,
 }
 
-impl Tracer {
+impl PreparedPolicy {
     /// The hosts and addresses of a question: at least one of each.
     pub fn places(&self, question: &Question) -> Result<Places, QuestionError> {
         self.check_names(question, &[])?;

@@ -12,7 +12,7 @@ use appliance_resources::packet::stage::InterfaceSide;
 use appliance_resources::packet::{LOOPBACK, Packet, Path};
 use appliance_resources::rule::verdict::Verdict;
 
-use super::Tracer;
+use super::PreparedPolicy;
 use super::ends::{End, Pair, can_be_on_any_link};
 use super::question::{Peer, Question};
 use super::topology::{Site, Topology};
@@ -56,7 +56,7 @@ enum Entry<'t> {
 
 /// The search for all routes between two addresses.
 pub(super) struct Search<'t, 'q> {
-    tracer: &'t Tracer,
+    policy: &'t PreparedPolicy,
     question: &'q Question,
     steps: Steps,
     from: End<'t>,
@@ -72,7 +72,7 @@ pub(super) struct Search<'t, 'q> {
 impl<'t, 'q> Search<'t, 'q> {
     /// Adds the routes of this pair to those of the others.
     pub(super) fn run(
-        tracer: &'t Tracer,
+        policy: &'t PreparedPolicy,
         question: &'q Question,
         steps: Steps,
         pair: Pair<'t>,
@@ -80,7 +80,7 @@ impl<'t, 'q> Search<'t, 'q> {
     ) -> Result<(), TooMany> {
         let Pair { from, to } = pair;
         let mut search = Search {
-            tracer,
+            policy,
             question,
             steps,
             from,
@@ -90,7 +90,7 @@ impl<'t, 'q> Search<'t, 'q> {
             hops: Vec::new(),
             routes,
         };
-        let routers = tracer.routers(question, pair);
+        let routers = policy.routers(question, pair);
         if routers.is_empty() {
             return search.send(None);
         }
@@ -99,7 +99,7 @@ impl<'t, 'q> Search<'t, 'q> {
 
     fn send(&mut self, via: Option<&'t str>) -> Result<(), TooMany> {
         self.via = via;
-        self.translator = self.tracer.via(self.question).or(self.to.node()).or(self.from.node()).or(via);
+        self.translator = self.policy.via(self.question).or(self.to.node()).or(self.from.node()).or(via);
         let destination = SocketAddr::new(self.to.address, self.question.message.port);
         match self.from.site {
             Some(Site { node, interface: Some(interface), is_workload: true, .. }) => {
@@ -120,7 +120,7 @@ impl<'t, 'q> Search<'t, 'q> {
         let owners: Vec<&'t str> = match chosen {
             Some(site) => vec![&site.node],
             None => {
-                let sites = self.tracer.owners(destination.ip(), self.question).into_iter();
+                let sites = self.policy.owners(destination.ip(), self.question).into_iter();
                 sites.filter(|site| !site.is_internal).map(|site| site.node.as_str()).collect()
             }
         };
@@ -137,13 +137,13 @@ impl<'t, 'q> Search<'t, 'q> {
     /// The host that has the target of NAT as a pod or behind a bridge. Several hosts can have the same network there.
     fn host_of_target(&self, target: IpAddr) -> Option<&'t str> {
         // A host that has the target on one of its own links sends the packet there.
-        let sender = self.tracer.network(self.hops.last()?.node)?;
+        let sender = self.policy.network(self.hops.last()?.node)?;
         if sender.links().any(|(_, net)| net.contains(&target)) {
             return None;
         }
 
         let mut hosts =
-            self.tracer.topology.trusted_networks().filter(|(_, network)| network.has_inside(target));
+            self.policy.topology.trusted_networks().filter(|(_, network)| network.has_inside(target));
         let (node, _) = hosts.next()?;
         hosts.next().is_none().then_some(node)
     }
@@ -197,9 +197,9 @@ impl<'t, 'q> Search<'t, 'q> {
         let packet = &evaluation.request.packet;
         let last = packet.final_destination();
         let stays =
-            matches!(packet.path, Path::In { .. }) || self.tracer.topology.site(node, last.ip()).is_some();
+            matches!(packet.path, Path::In { .. }) || self.policy.topology.site(node, last.ip()).is_some();
 
-        let network = self.tracer.network(node).filter(|_| !evaluation.request.skips_tracking);
+        let network = self.policy.network(node).filter(|_| !evaluation.request.skips_tracking);
         let new_source = network.map(|network| network.source_translation(packet)).unwrap_or_default();
 
         self.hops.push(Hop {
@@ -223,7 +223,7 @@ impl<'t, 'q> Search<'t, 'q> {
         arriving: Option<&str>,
         destination: SocketAddr,
     ) -> SocketAddr {
-        match (self.tracer.network(node), arriving) {
+        match (self.policy.network(node), arriving) {
             (Some(network), Some(interface)) => network.translated(target, interface, destination),
             // The kernel redirects the host's own connections to its loopback address.
             (_, None) if table != OWN_NAT_TABLE => {
@@ -239,7 +239,7 @@ impl<'t, 'q> Search<'t, 'q> {
     }
 
     fn evaluate(&self, node: &str, first: &Packet) -> ConnectionEvaluation<'t> {
-        let evaluator = self.tracer.evaluator(node);
+        let evaluator = self.policy.evaluator(node);
         if self.question.assumptions.limits_forwarding {
             evaluator.connection(first, self.steps)
         } else {
@@ -274,13 +274,13 @@ impl<'t, 'q> Search<'t, 'q> {
             None => Vec::new(),
         };
         if routed.is_empty() {
-            return candidates(&self.tracer.topology, node, own);
+            return candidates(&self.policy.topology, node, own);
         }
         routed.into_iter().map(str::to_owned).collect()
     }
 
     fn translation(&self, node: &str, interface: &str, destination: SocketAddr) -> Translation<'t> {
-        let topology = &self.tracer.topology;
+        let topology = &self.policy.topology;
         let rules = topology.nat(node);
         if rules.is_empty() {
             return Translation::default();
@@ -302,7 +302,7 @@ impl<'t, 'q> Search<'t, 'q> {
 
     /// The rules that a connection of the host itself meets: our forwards, and then the rules of other programs.
     fn own_translation(&self, node: &str, destination: SocketAddr) -> Translation<'t> {
-        let topology = &self.tracer.topology;
+        let topology = &self.policy.topology;
         let protocol = self.question.message.protocol;
         let is_local = self.is_own(node, destination.ip());
         let sent =
@@ -324,7 +324,7 @@ impl<'t, 'q> Search<'t, 'q> {
         target: Option<&NatTarget>,
     ) -> Vec<Path> {
         let (topology, path) =
-            (&self.tracer.topology, |leaving: Option<&str>| Path::between(arriving, leaving));
+            (&self.policy.topology, |leaving: Option<&str>| Path::between(arriving, leaving));
         if let Some(workload) = topology.site(node, last).filter(|site| site.is_workload) {
             return vec![path(workload.interface.as_deref())];
         }
@@ -363,28 +363,28 @@ impl<'t, 'q> Search<'t, 'q> {
 
         match (self.hops.first(), &self.question.from) {
             (None, _) | (_, Peer::Address(_)) => self.from.address,
-            (Some(sender), _) => self.tracer.source_after_nat(sender, node).unwrap_or(self.from.address),
+            (Some(sender), _) => self.policy.source_after_nat(sender, node).unwrap_or(self.from.address),
         }
     }
 
     /// The network whose routes apply to a packet with this address of the host. They do not if only an endpoint says which
     /// interface has the address, or if that interface is in a VRF.
     fn routing(&self, node: &str, own: Option<&Site>) -> Option<&'t HostNetwork> {
-        let network = self.tracer.network(node)?;
+        let network = self.policy.network(node)?;
         let Some(site) = own.filter(|site| site.interface.is_some()) else { return Some(network) };
         let interface = network.interfaces.get(network.interface_with(site.address)?)?;
         interface.port_of.is_none().then_some(network)
     }
 
     fn own_site(&self, node: &str, address: IpAddr) -> Option<&'t Site> {
-        self.tracer.topology.site(node, address).filter(|site| !site.is_workload)
+        self.policy.topology.site(node, address).filter(|site| !site.is_workload)
     }
 
     /// The description of a host does not take an address from another one.
     fn is_own(&self, node: &str, address: IpAddr) -> bool {
-        let is_described = self.tracer.network(node).is_some_and(|network| network.is_own(address));
+        let is_described = self.policy.network(node).is_some_and(|network| network.is_own(address));
         self.own_site(node, address).is_some()
-            || (is_described && self.tracer.hosts_with(address).next().is_none())
+            || (is_described && self.policy.hosts_with(address).next().is_none())
     }
 
     /// An interface of the question, if it is one of this host.

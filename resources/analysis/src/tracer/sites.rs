@@ -8,11 +8,11 @@ use appliance_resources::host::sites::{SITES, SITES_OF, Visibility};
 use appliance_resources::packet::stage::InterfaceSide;
 use appliance_resources::{Kind, ObjectMeta, Rule, Selector};
 
-use super::Tracer;
+use super::PreparedPolicy;
 use super::route::{Hop, Route};
 use crate::evaluator::AllLabels;
 
-impl Tracer {
+impl PreparedPolicy {
     /// How the members see a host.
     pub fn visibility(&self, node: &str) -> Visibility {
         self.topology.visibility(node).cloned().unwrap_or_default()

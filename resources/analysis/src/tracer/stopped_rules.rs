@@ -13,7 +13,7 @@ use appliance_resources::packet::{Packet, Path};
 use appliance_resources::protection::Bridge;
 use appliance_resources::{Kind, Message, PolicyType, ResourceKey, Rule};
 
-use super::Tracer;
+use super::PreparedPolicy;
 use crate::evaluator::{Changes, Evaluator};
 use crate::words;
 
@@ -26,7 +26,7 @@ struct ForwardingRules<'a> {
     of_ports: Vec<(&'a ResourceKey, &'a Rule)>,
 }
 
-impl Tracer {
+impl PreparedPolicy {
     /// The policy of another table on a host that is certain to stop the connection with this first packet.
     pub fn foreign_drop(&self, node: &str, packet: &Packet) -> Option<ForeignDrop> {
         let network = self.network(node)?;

@@ -24,12 +24,12 @@ pub(super) fn member(name: &str, address: &str) -> Member {
     Member { name: name.to_owned(), addresses, ..Member::default() }
 }
 
-fn tracer(text: &str) -> Tracer {
+fn policy(text: &str) -> PreparedPolicy {
     let reported = json!({"host4": {"eth0": ["10.0.0.4"], "eth1": ["10.0.1.4"]}});
     let members =
         [("host1", "10.0.0.1"), ("host2", "10.0.0.2"), ("host3", "10.0.0.3"), ("host4", "10.0.0.4")];
     let members = members.map(|(name, address)| member(name, address)).into();
-    Tracer::new(objects(text), &serde_json::from_value(reported).expect("addresses"), members)
+    PreparedPolicy::new(objects(text), &serde_json::from_value(reported).expect("addresses"), members)
 }
 
 /// A question in the notation of the command line: `FROM > TO`, and then names with their values.
@@ -51,9 +51,9 @@ fn question(text: &str) -> Question {
 }
 
 /// The verdict, then a line for each endpoint with its last step, each choice and each note.
-fn check(tracer: &Tracer, text: &str, expected: &str) {
+fn check(policy: &PreparedPolicy, text: &str, expected: &str) {
     let mut found = String::new();
-    match tracer.answer(&question(text)) {
+    match policy.answer(&question(text)) {
         Err(error) => writeln!(found, "{error}").expect("a text"),
         Ok(answer) => {
             writeln!(found, "{}", answer.verdict.map_or("none".to_owned(), |verdict| format!("{verdict:?}")))
@@ -94,27 +94,27 @@ fn subject(step: &super::Step) -> String {
 
 #[test]
 fn receiving_host_decides_about_an_address_outside() {
-    let tracer = tracer(HOSTS);
+    let policy = policy(HOSTS);
     check(
-        &tracer,
+        &policy,
         "10.0.0.5 > host1:443/tcp",
         "Deny
         host1 eth0 Ingress: Deny by web 2",
     );
     check(
-        &tracer,
+        &policy,
         "10.0.0.5 > hep/host1-eth0:2222/tcp",
         "Allow
         host1 eth0 Ingress: Allow by allow-ssh 1",
     );
     check(
-        &tracer,
+        &policy,
         "10.0.0.5 > 10.0.0.1:22/tcp",
         "Allow
         host1 eth0 Ingress: Allow by failsafe",
     );
     check(
-        &tracer,
+        &policy,
         "10.0.0.5 > host1/icmp:8",
         "Deny
         host1 eth0 Ingress: Deny by end of tier",
@@ -123,16 +123,16 @@ fn receiving_host_decides_about_an_address_outside() {
 
 #[test]
 fn both_hosts_must_allow_the_connection() {
-    let tracer = tracer(HOSTS);
+    let policy = policy(HOSTS);
     check(
-        &tracer,
+        &policy,
         "host2 > host1:443/tcp",
         "Allow
         host2 eth0 Egress: Allow by db 1
         host1 eth0 Ingress: Allow by web 1",
     );
     check(
-        &tracer,
+        &policy,
         "host2 > host1:2222/tcp",
         "Deny
         host2 eth0 Egress: Deny by end of tier
@@ -142,9 +142,9 @@ fn both_hosts_must_allow_the_connection() {
 
 #[test]
 fn connection_without_a_known_host_is_allowed_only_if_there_is_no_policy() {
-    check(&tracer(HOSTS), "10.0.0.5 > 10.0.0.9:443/tcp", NO_ANSWER);
+    check(&policy(HOSTS), "10.0.0.5 > 10.0.0.9:443/tcp", NO_ANSWER);
     check(
-        &tracer(""),
+        &policy(""),
         "10.0.0.5 > 10.0.0.9:443/tcp",
         "Allow
         not policed
@@ -154,9 +154,9 @@ fn connection_without_a_known_host_is_allowed_only_if_there_is_no_policy() {
 
 #[test]
 fn connection_without_a_policed_end_is_allowed() {
-    let tracer = tracer(HOSTS);
+    let policy = policy(HOSTS);
     check(
-        &tracer,
+        &policy,
         "10.0.0.5 > host3:443/tcp",
         "Allow
         not policed",
@@ -165,7 +165,7 @@ fn connection_without_a_policed_end_is_allowed() {
 
 #[test]
 fn steps_name_everything_that_was_considered() {
-    let answer = tracer(HOSTS).answer(&question("10.0.0.5 > host1:443/tcp")).expect("an answer");
+    let answer = policy(HOSTS).answer(&question("10.0.0.5 > host1:443/tcp")).expect("an answer");
     let steps: Vec<String> = answer.halves[0]
         .steps
         .iter()
@@ -191,28 +191,28 @@ fn several_addresses_need_a_choice_only_if_the_verdict_differs() {
         HostEndpoint | name: back, labels: {at: back} | node: host4, interfaceName: eth1
         GlobalNetworkPolicy | name: p | ingress: [{action: Allow, protocol: TCP, destination: {ports: [80]}}]
         GlobalNetworkPolicy | name: q | selector: at == 'back', ingress: [{action: Allow, protocol: TCP, destination: {ports: [443]}}]";
-    let tracer = tracer(reported);
+    let policy = policy(reported);
     check(
-        &tracer,
+        &policy,
         "10.0.0.5 > host4:80/tcp",
         "Allow
         host4 eth0 Ingress: Allow by p 1",
     );
     check(
-        &tracer,
+        &policy,
         "10.0.0.5 > host4:443/tcp",
         "none
         10.0.0.5 > 10.0.0.4:443/tcp eth0 -: Deny
         10.0.0.5 > 10.0.1.4:443/tcp eth1 -: Allow",
     );
     check(
-        &tracer,
+        &policy,
         "10.0.0.5 > 10.0.0.4:443/tcp",
         "Deny
         host4 eth0 Ingress: Deny by end of tier",
     );
     check(
-        &tracer,
+        &policy,
         "10.0.0.5 > 10.0.0.4:443/tcp | interface=eth1",
         "Allow
         host4 eth1 Ingress: Allow by q 1",
@@ -222,12 +222,12 @@ fn several_addresses_need_a_choice_only_if_the_verdict_differs() {
 #[test]
 fn misspelled_interface_is_refused() {
     let expected = "interface: no endpoint has the interface \"eht0\"; '*' is one without an endpoint";
-    check(&tracer(HOSTS), "10.0.0.5 > host1:443/tcp | interface=eht0", expected);
+    check(&policy(HOSTS), "10.0.0.5 > host1:443/tcp | interface=eht0", expected);
     let of_other_host =
         "interface: no endpoint of host1 has the interface \"eth1\"; '*' is one without an endpoint";
-    check(&tracer(HOSTS), "10.0.0.5 > host1:443/tcp | interface=eth1", of_other_host);
+    check(&policy(HOSTS), "10.0.0.5 > host1:443/tcp | interface=eth1", of_other_host);
     check(
-        &tracer(HOSTS),
+        &policy(HOSTS),
         "10.0.0.5 > host1:443/tcp | interface=*",
         "Allow
         not policed",
@@ -236,12 +236,12 @@ fn misspelled_interface_is_refused() {
 
 #[test]
 fn address_with_an_unknown_interface_can_be_at_any() {
-    let tracer = tracer(
+    let policy = policy(
         "
         HostEndpoint | name: a | node: host3, interfaceName: eth0, expectedIPs: ['fd00::3']",
     );
     check(
-        &tracer,
+        &policy,
         "10.0.0.5 > 10.0.0.3:443/tcp",
         "none
         10.0.0.5 > 10.0.0.3:443/tcp * -: Allow
@@ -251,29 +251,29 @@ fn address_with_an_unknown_interface_can_be_at_any() {
 
 #[test]
 fn name_of_a_node_and_an_endpoint_is_refused() {
-    let tracer = tracer(
+    let policy = policy(
         "
         HostEndpoint | name: host1 | node: host2, interfaceName: eth0, expectedIPs: [10.0.0.2]",
     );
     check(
-        &tracer,
+        &policy,
         "10.0.0.5 > host1:443/tcp",
         "to: \"host1\" is a node and a HostEndpoint; write node/host1 or hep/host1",
     );
     check(
-        &tracer,
+        &policy,
         "10.0.0.5 > node/host1:443/tcp",
         "Allow
         not policed",
     );
     check(
-        &tracer,
+        &policy,
         "10.0.0.5 > hep/host1:443/tcp",
         "Deny
         host2 eth0 Ingress: Deny by end",
     );
     check(
-        &tracer,
+        &policy,
         "10.0.0.5 > host9:443/tcp",
         "to: there is no host \"host9\"; write an address, or a name that `appliance ctl status --all` lists",
     );
@@ -281,12 +281,12 @@ fn name_of_a_node_and_an_endpoint_is_refused() {
 
 #[test]
 fn host_outside_of_the_cluster_is_named() {
-    let tracer = tracer(
+    let policy = policy(
         "
         HostEndpoint | name: a | node: typo, interfaceName: eth0, expectedIPs: [10.0.0.7]",
     );
     check(
-        &tracer,
+        &policy,
         "10.0.0.5 > 10.0.0.7:443/tcp",
         "Deny
         typo eth0 Ingress: Deny by end
@@ -296,19 +296,19 @@ fn host_outside_of_the_cluster_is_named() {
 
 #[test]
 fn endpoint_for_all_interfaces_applies_to_each_address() {
-    let tracer = tracer(
+    let policy = policy(
         "
         HostEndpoint | name: all | node: host3, interfaceName: '*', expectedIPs: [10.0.0.3]
         HostEndpoint | name: by-address | node: host2, expectedIPs: [10.0.0.2]",
     );
     check(
-        &tracer,
+        &policy,
         "10.0.0.5 > host3:443/tcp",
         "Deny
         host3 * Ingress: Deny by end",
     );
     check(
-        &tracer,
+        &policy,
         "10.0.0.5 > host2:443/tcp",
         "Deny
         host2 10.0.0.2 Ingress: Deny by end",
@@ -323,35 +323,35 @@ const ROUTER: &str = "
 
 #[test]
 fn router_is_asked_with_via() {
-    let tracer = tracer(ROUTER);
-    check(&tracer, "192.0.2.1 > 198.51.100.1:80/tcp", NO_ANSWER);
+    let policy = policy(ROUTER);
+    check(&policy, "192.0.2.1 > 198.51.100.1:80/tcp", NO_ANSWER);
     check(
-        &tracer,
+        &policy,
         "192.0.2.1 > 198.51.100.1:443/tcp | via=host4",
         "Deny
         host4 eth0 Ingress: Deny by end of tier",
     );
     check(
-        &tracer,
+        &policy,
         "192.0.2.1 > 198.51.100.1:80/tcp | via=host4",
         "none
         192.0.2.1 > 198.51.100.1:80/tcp eth0 eth1: Allow
         192.0.2.1 > 198.51.100.1:80/tcp eth1 eth0: Deny",
     );
     check(
-        &tracer,
+        &policy,
         "192.0.2.1 > 198.51.100.1:443/tcp | via=host4 interface=eth0 out=eth0",
         "Deny
         host4 eth0 Ingress: Deny by end of tier",
     );
     check(
-        &tracer,
+        &policy,
         "192.0.2.1 > 198.51.100.1:80/tcp | via=host4 interface=eth0 out=eth1",
         "Allow
         host4 eth0 Ingress: Allow by router 1",
     );
     check(
-        &tracer,
+        &policy,
         "192.0.2.1 > 198.51.100.1:80/tcp | via=host9",
         "via: there is no host \"host9\"; write an address, or a name that `appliance ctl status --all` lists",
     );
@@ -359,26 +359,26 @@ fn router_is_asked_with_via() {
 
 #[test]
 fn translated_destination_is_followed() {
-    let tracer = tracer("
+    let policy = policy("
         HostEndpoint | name: h | node: host1, interfaceName: eth0, expectedIPs: [10.0.0.1]
         WorkloadEndpoint | name: host1-k8s-w1-eth0, namespace: apps | node: host1, orchestrator: k8s, pod: w1, endpoint: eth0, interfaceName: cali1, ipNetworks: [10.65.0.2/32]
         GlobalNetworkPolicy | name: published | preDNAT: true, applyOnForward: true, selector: '!has(projectcalico.org/namespace)', ingress: [{action: Deny, protocol: TCP, destination: {ports: [8081]}}]
         NetworkPolicy | name: w1, namespace: apps | ingress: [{action: Allow, protocol: TCP, destination: {ports: [80]}}]");
     check(
-        &tracer,
+        &policy,
         "192.0.2.1 > 10.0.0.1:8080/tcp | dnat=10.65.0.2:80",
         "Allow
         host1 eth0 Ingress: Allow by published
         host1 cali1 Ingress: Allow by w1 1",
     );
     check(
-        &tracer,
+        &policy,
         "192.0.2.1 > 10.0.0.1:8081/tcp | dnat=10.65.0.2:80",
         "Deny
         host1 eth0 Ingress: Deny by published 1",
     );
     check(
-        &tracer,
+        &policy,
         "10.65.0.2 > 192.0.2.1:80/tcp",
         "Deny
         host1 cali1 Egress: Deny by end",
@@ -387,11 +387,11 @@ fn translated_destination_is_followed() {
 
 #[test]
 fn denied_answer_of_an_untracked_connection_is_shown() {
-    let tracer = tracer("
+    let policy = policy("
         HostEndpoint | name: h | node: host1, interfaceName: eth0, expectedIPs: [10.0.0.1]
         GlobalNetworkPolicy | name: fast | doNotTrack: true, applyOnForward: true, ingress: [{action: Allow, protocol: UDP, destination: {ports: [5000]}}]");
     check(
-        &tracer,
+        &policy,
         "192.0.2.1 > 10.0.0.1:5000/udp",
         "Deny
         host1 eth0 Ingress: Allow by fast 1
@@ -401,10 +401,10 @@ fn denied_answer_of_an_untracked_connection_is_shown() {
 
 #[test]
 fn connection_within_a_host_uses_the_loopback_interface() {
-    let tracer = tracer("
+    let policy = policy("
         HostEndpoint | name: all | node: host3, interfaceName: '*', expectedIPs: [10.0.0.3], profiles: [projectcalico-default-allow]");
     check(
-        &tracer,
+        &policy,
         "host3 > host3:443/tcp",
         "Allow
         host3 lo Egress: Allow by projectcalico-default-allow 1
@@ -414,18 +414,18 @@ fn connection_within_a_host_uses_the_loopback_interface() {
 
 #[test]
 fn host_can_connect_to_its_workloads() {
-    let tracer = tracer(
+    let policy = policy(
         "
         WorkloadEndpoint | name: host4-k8s-w2-eth0, namespace: dev | node: host4, orchestrator: k8s, pod: w2, endpoint: eth0, interfaceName: cali2, ipNetworks: [10.65.0.3/32]",
     );
     check(
-        &tracer,
+        &policy,
         "10.0.0.4 > 10.65.0.3:443/tcp",
         "Allow
         not policed",
     );
     check(
-        &tracer,
+        &policy,
         "10.0.0.4 > 10.65.0.3:443/tcp | out=cali2",
         "Allow
         not policed",
@@ -441,11 +441,11 @@ fn number_of_combinations_is_limited() {
             addresses.join(", ")
         )
     };
-    let tracer = tracer(&(endpoint(1) + &endpoint(2)));
+    let policy = policy(&(endpoint(1) + &endpoint(2)));
     let expected = "to: there are too many ways; write addresses, via, interface and outInterface";
-    check(&tracer, "h1 > h2:443/tcp", expected);
+    check(&policy, "h1 > h2:443/tcp", expected);
     check(
-        &tracer,
+        &policy,
         "10.1.0.1 > 10.2.0.1:22/tcp",
         "Deny
         h1 eth0 Egress: Deny by end

@@ -9,7 +9,7 @@ use appliance_resources::packet::stage::InterfaceSide;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{Kind, Message};
 
-use super::Tracer;
+use super::PreparedPolicy;
 use super::answer::{Answer, Choice, NoteKind, Remark};
 use super::ends::{changes_source, unknown_host};
 use super::halves::halves;
@@ -23,7 +23,7 @@ pub(super) const NO_COMMON_VERSION: &str =
 
 const NO_HOST: &str = "no host is known to have one of these addresses; if one has, add it to expectedIPs";
 
-impl Tracer {
+impl PreparedPolicy {
     /// Answers a question. The error names the field that cannot be understood.
     pub fn answer(&self, question: &Question) -> Result<Answer, QuestionError> {
         Ok(self.combine(question, &self.routes(question, Steps::Recorded)?))

@@ -2,7 +2,7 @@
 
 use appliance_resources::packet::Packet;
 
-use super::Tracer;
+use super::PreparedPolicy;
 use super::question::Question;
 use super::route::Hop;
 use crate::evaluator::Steps;
@@ -16,7 +16,7 @@ pub struct PacketAt {
     pub packet: Packet,
 }
 
-impl Tracer {
+impl PreparedPolicy {
     /// Each way that the connection can take, with the hosts behind one that denies it. Empty if the question has an error.
     pub fn ways(&self, question: &Question) -> Vec<Vec<PacketAt>> {
         let routes = self.routes(question, Steps::Omitted).unwrap_or_default();

@@ -19,26 +19,26 @@ use ipnet::IpNet;
 
 use super::flow::{Description, Direction, Flow};
 use crate::evaluator::AddressSet;
-use crate::tracer::{DecidedBy, Half, Tracer};
+use crate::tracer::{DecidedBy, Half, PreparedPolicy};
 use crate::words::{self, Cause};
 
 /// The objects that have addresses.
 pub struct Names<'a> {
-    pub(super) tracer: &'a Tracer,
+    pub(super) policy: &'a PreparedPolicy,
     /// The endpoints, and then the sets.
     pub(super) owners: Vec<(&'a AnyResource, &'a Arc<AddressSet>)>,
 }
 
 impl<'a> Names<'a> {
     /// The names in the current policy.
-    pub fn new(tracer: &'a Tracer) -> Names<'a> {
+    pub fn new(policy: &'a PreparedPolicy) -> Names<'a> {
         let (objects, kinds) = (
-            tracer.objects(),
+            policy.objects(),
             [Kind::HostEndpoint, Kind::WorkloadEndpoint, Kind::GlobalNetworkSet, Kind::NetworkSet],
         );
         let all = kinds.into_iter().flat_map(|kind| objects.of_kind(kind));
         Names {
-            tracer,
+            policy,
             owners: all.filter_map(|(key, object)| Some((object, objects.addresses(key)?))).collect(),
         }
     }
@@ -52,7 +52,7 @@ impl<'a> Names<'a> {
 
     /// The only host with this address.
     pub fn host(&self, address: IpAddr) -> Option<&'a str> {
-        self.tracer.only_host_with(address)
+        self.policy.only_host_with(address)
     }
 
     /// Whether a host or a WorkloadEndpoint has this address, so that labels can name it.
@@ -109,7 +109,7 @@ impl<'a> Names<'a> {
         // A protected host records the same check for a forwarded flow that no rule has matched.
         if flow.decision.is(Check::NoPolicy)
             && flow.direction == Direction::Forwarded
-            && self.tracer.is_protected(&flow.host)
+            && self.policy.is_protected(&flow.host)
         {
             return words::NO_DENIAL.to_owned();
         }
@@ -143,7 +143,7 @@ impl<'a> Names<'a> {
     }
 
     fn is_ssh(&self, host: &str, protocol: u8, port: u16) -> bool {
-        let ports = match self.tracer.objects().get(&protection::configuration_key(host)) {
+        let ports = match self.policy.objects().get(&protection::configuration_key(host)) {
             Some(AnyResource::FelixConfiguration(own)) => Ssh::of(own).ports,
             _ => [SSH_PORT].into(),
         };
@@ -185,7 +185,7 @@ impl<'a> Names<'a> {
 
     /// Whether a host has this address, and another one of the same IP version. The bridges of its containers do not count.
     fn is_one_of_several(&self, host: &str, address: IpAddr) -> bool {
-        let Some(network) = self.tracer.network(host) else { return false };
+        let Some(network) = self.policy.network(host) else { return false };
         let is_other = |(name, net): (&str, IpNet)| {
             net.addr() != address
                 && net.addr().is_ipv4() == address.is_ipv4()
@@ -198,7 +198,7 @@ impl<'a> Names<'a> {
     fn deciding_policy(&self, flow: &Flow) -> Option<&'a AnyResource> {
         let policy =
             flow.decision.policy.as_ref().filter(|policy| policy.kind == Kind::GlobalNetworkPolicy.name())?;
-        self.tracer.objects().get(&ResourceKey::global(Kind::GlobalNetworkPolicy, &policy.name))
+        self.policy.objects().get(&ResourceKey::global(Kind::GlobalNetworkPolicy, &policy.name))
     }
 
     fn name_of_server(&self, flow: &Flow) -> Option<String> {

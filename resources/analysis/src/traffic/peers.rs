@@ -12,23 +12,23 @@ use appliance_resources::services::is_one_way;
 use appliance_resources::{AnyResource, Kind};
 
 use super::suggest::{Observation, Observed};
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 
 /// The protocols and ports that have a listener, for each host that has told them.
 pub type Listening = BTreeMap<String, BTreeSet<(u8, u16)>>;
 
 /// The protected hosts, grouped by the labels that users have given them.
 pub struct PeerGroups<'a> {
-    tracer: &'a Tracer,
+    policy: &'a PreparedPolicy,
     /// The hosts of each label, the smallest group first.
     groups: Vec<BTreeSet<&'a str>>,
 }
 
 impl<'a> PeerGroups<'a> {
     /// The groups in the current policy.
-    pub fn new(tracer: &'a Tracer) -> PeerGroups<'a> {
+    pub fn new(policy: &'a PreparedPolicy) -> PeerGroups<'a> {
         let mut by_label: BTreeMap<_, BTreeSet<&str>> = BTreeMap::new();
-        for object in tracer.of_kind(Kind::HostEndpoint) {
+        for object in policy.of_kind(Kind::HostEndpoint) {
             let AnyResource::HostEndpoint(endpoint) = object else { continue };
             for label in endpoint.metadata.labels.iter().filter(|(key, _)| !key.starts_with("appliance/")) {
                 by_label.entry(label).or_default().insert(&endpoint.spec.node);
@@ -37,7 +37,7 @@ impl<'a> PeerGroups<'a> {
 
         let mut groups = Vec::from_iter(by_label.into_values().filter(|hosts| hosts.len() > 1));
         groups.sort_by_key(BTreeSet::len);
-        PeerGroups { tracer, groups }
+        PeerGroups { policy, groups }
     }
 
     /// These hosts and then their possible peers, whose listeners [`PeerGroups::complete`] needs.
@@ -56,12 +56,12 @@ impl<'a> PeerGroups<'a> {
 
     /// An address that the selector for a label of the host matches, and that no other host has.
     fn address_of(&self, host: &str) -> Option<IpAddr> {
-        let AnyResource::HostEndpoint(endpoint) = self.tracer.object(&endpoint_key(host))? else {
+        let AnyResource::HostEndpoint(endpoint) = self.policy.object(&endpoint_key(host))? else {
             return None;
         };
         let mut addresses = endpoint.spec.expected_ips.iter().filter_map(|address| address.parse().ok());
 
-        addresses.find(|address| self.tracer.only_host_with(*address) == Some(host))
+        addresses.find(|address| self.policy.only_host_with(*address) == Some(host))
     }
 
     /// Adds the flows of one-way protocols, and those between all peers of a host.
@@ -72,7 +72,7 @@ impl<'a> PeerGroups<'a> {
 
         let mut meshes = BTreeMap::new();
         for flow in &mut observation.flows {
-            let peer = flow.peer.and_then(|address| self.tracer.only_host_with(address));
+            let peer = flow.peer.and_then(|address| self.policy.only_host_with(address));
             let server = if flow.is_outgoing { peer } else { Some(host) };
             let has_listener = server.is_some_and(|server| listens(server, flow));
 

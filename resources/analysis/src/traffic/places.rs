@@ -6,25 +6,25 @@ use std::net::IpAddr;
 use appliance_resources::network::{HostNetwork, StableEnd};
 use ipnet::IpNet;
 
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 
 /// Where the pods and the containers of a cluster are.
 pub struct Places<'a> {
-    tracer: &'a Tracer,
+    policy: &'a PreparedPolicy,
     pod_networks: BTreeSet<IpNet>,
 }
 
 impl<'a> Places<'a> {
     /// Reads the networks that the hosts have reported. A restricted host could name any network, so it does not count.
-    pub fn new(tracer: &'a Tracer) -> Places<'a> {
-        let networks = tracer.trusted_networks().map(|(_, network)| network);
+    pub fn new(policy: &'a PreparedPolicy) -> Places<'a> {
+        let networks = policy.trusted_networks().map(|(_, network)| network);
 
-        Places { tracer, pod_networks: networks.flat_map(HostNetwork::known_pod_networks).collect() }
+        Places { policy, pod_networks: networks.flat_map(HostNetwork::known_pod_networks).collect() }
     }
 
     /// What a rule of this host names in place of an address. `None` unless it belongs to a pod or a container.
     pub fn of(&self, host: &str, address: IpAddr) -> Option<StableEnd> {
-        self.tracer.network(host)?.place_of(address, &self.pod_networks)
+        self.policy.network(host)?.place_of(address, &self.pod_networks)
     }
 
     /// The same, or else the address itself.

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::flow::Flow;
 use crate::evaluator::{Evaluator, MatchingRule, Reason};
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 
 /// The flows that worked before a trial, and whose new connections the kernel has dropped since it began.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -50,7 +50,7 @@ pub enum StopCause {
 #[derive(Clone, Copy)]
 pub struct PolicyState<'a> {
     /// All objects.
-    pub cluster: &'a Tracer,
+    pub cluster: &'a PreparedPolicy,
     /// The host that drops the flow.
     pub host: &'a Evaluator,
 }

@@ -287,7 +287,7 @@ impl Suggestion {
         hosts: &BTreeMap<String, Observation>,
         blocked: &BTreeSet<IpAddr>,
     ) {
-        let adviser = Adviser::new(names.tracer, &|| true);
+        let adviser = Adviser::new(names.policy, &|| true);
         let mut commands = BTreeSet::new();
         for (host, observation) in hosts {
             let remedy = |flow: &Flow| adviser.for_flow(&Flow { host: host.clone(), ..flow.clone() });

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::*;
 use crate::evaluator::tests::objects;
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 
 const OBJECTS: &str = "
     HostEndpoint | name: web1, labels: {role: web, site: a} | node: web1, interfaceName: eth0, expectedIPs: [10.0.0.1]
@@ -32,8 +32,8 @@ fn suggestion(connections: &str) -> Suggestion {
     };
     let observation =
         Observation { flows: connections.split_whitespace().map(flow).collect(), ..Observation::default() };
-    let tracer = Tracer::new(objects(OBJECTS), &Default::default(), Vec::new());
-    Suggestion::new(&Names::new(&tracer), &BTreeMap::from([("db1".to_owned(), observation)]), false, None)
+    let policy = PreparedPolicy::new(objects(OBJECTS), &Default::default(), Vec::new());
+    Suggestion::new(&Names::new(&policy), &BTreeMap::from([("db1".to_owned(), observation)]), false, None)
 }
 
 fn rules(connections: &str) -> Vec<String> {
@@ -90,7 +90,7 @@ fn many_addresses_stand_for_a_private_network_or_for_everybody() {
 
 #[test]
 fn description_has_the_released_fields_in_their_order() {
-    let tracer = Tracer::new(objects(OBJECTS), &Default::default(), Vec::new());
+    let policy = PreparedPolicy::new(objects(OBJECTS), &Default::default(), Vec::new());
     let key =
         Key { source: [192, 168, 7, 9].into(), destination: [10, 0, 0, 4].into(), protocol: 6, port: 80 };
     let decision = Decision::by(Outcome::Deny, Check::End);
@@ -98,8 +98,8 @@ fn description_has_the_released_fields_in_their_order() {
     assert_eq!(json!(flow.description), json!({}), "members exchange no description");
 
     let now = "2027-01-01T12:00:00Z";
-    Names::new(&tracer).describe(&mut flow, now.parse().expect("a time"));
-    Adviser::new(&tracer, &|| true).add_to(&mut flow);
+    Names::new(&policy).describe(&mut flow, now.parse().expect("a time"));
+    Adviser::new(&policy, &|| true).add_to(&mut flow);
     assert_eq!(serde_json::from_value::<Flow>(json!(flow)).expect("a flow"), flow);
 
     let command = "allow 80/tcp --from 192.168.7.9 --to role=db,site=a";

@@ -6,7 +6,7 @@ use appliance_resources::rule::interface;
 use appliance_resources::{Action, AnyResource, HostEndpoint, Kind, Message, PolicyType, ProtocolName};
 
 use crate::as_command::Settings;
-use crate::plan::Plan;
+use crate::plan::ObjectPlan;
 use crate::protect::open_to_all;
 use crate::rule::id::RuleId;
 use crate::source::{PlanError, Source, as_configuration, as_endpoint};
@@ -17,7 +17,7 @@ pub(super) fn describe(
     source: &dyn Source,
     host: &str,
     objects: &[AnyResource],
-    plan: &Plan,
+    plan: &ObjectPlan,
 ) -> Result<Vec<Message>, PlanError> {
     let mut rules = Vec::from_iter(objects.iter().filter_map(RuleId::of_policy));
     rules.retain(|rule| rule.direction == PolicyType::Ingress && rule.forward.is_none());

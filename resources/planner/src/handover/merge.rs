@@ -18,18 +18,18 @@ use serde_json::json;
 use super::left_out;
 use crate::as_command::{self, is_shared};
 use crate::nets::{NetSet, entries};
-use crate::plan::Plan;
+use crate::plan::ObjectPlan;
 use crate::rule::add_tier;
 use crate::source::{PlanError, Source, as_configuration, as_endpoint, in_force};
 use crate::text::slug;
 
 /// Plans these objects of `host`. The plan has no change if the cluster has them all.
-pub fn plan(source: &dyn Source, host: &str, objects: &[AnyResource]) -> Result<Plan, PlanError> {
+pub fn plan(source: &dyn Source, host: &str, objects: &[AnyResource]) -> Result<ObjectPlan, PlanError> {
     check_lists(source, objects)?;
     let node = source.get(&ResourceKey::global(Kind::Node, host))?;
     let labels = node.map(|node| node.meta().labels.clone()).unwrap_or_default();
 
-    let mut plan = Plan::default();
+    let mut plan = ObjectPlan::default();
     for object in objects {
         let stored = source.get(&object.key())?;
         let wanted = match (object, &stored) {

@@ -21,7 +21,7 @@ use crate::facts::Facts;
 use crate::fleet::{Fleet, Host};
 use crate::forward_policies;
 use crate::nets::NetSet;
-use crate::plan::Plan;
+use crate::plan::ObjectPlan;
 use crate::rule::warnings::warn_of_blocks;
 use crate::source::{PlanError, Source, in_force};
 use crate::text::{NAMED_MAX, command, first_names};
@@ -35,14 +35,14 @@ struct Check<'a> {
     host: &'a str,
     network: &'a HostNetwork,
     closes_forwarding: bool,
-    plan: &'a mut Plan,
+    plan: &'a mut ObjectPlan,
 }
 
 pub(super) fn compare(
     rules: &[NatRule],
     fleet: &Fleet<'_>,
     facts: &Facts,
-    plan: &mut Plan,
+    plan: &mut ObjectPlan,
 ) -> Result<(), PlanError> {
     let Some(first) = rules.first() else { return Ok(()) };
     let hosts = hosts(first, fleet)?;
@@ -158,7 +158,7 @@ fn ssh_ports(host: &Host, facts: &Facts) -> BTreeSet<u16> {
 }
 
 /// Warns where the host's policy is not that of `protect`.
-fn warn_of_policy(host: &Host, fleet: &Fleet<'_>, plan: &mut Plan) {
+fn warn_of_policy(host: &Host, fleet: &Fleet<'_>, plan: &mut ObjectPlan) {
     let name = &host.name;
     let in_yaml = fleet.hosts.iter().filter(|other| other.name == *name && !other.is_of_protect());
     let in_yaml = first_names(
@@ -177,7 +177,7 @@ fn warn_of_competing_rules(
     rules: &[NatRule],
     host: &Host,
     fleet: &Fleet<'_>,
-    plan: &mut Plan,
+    plan: &mut ObjectPlan,
 ) -> Result<(), PlanError> {
     for object in in_force(fleet.source, Kind::NatPolicy, "")? {
         let Some(other) = NatRule::of(&object).filter(|other| other.nat.is_in_force(fleet.now)) else {
@@ -226,7 +226,7 @@ fn precedence(rule: &NatRule) -> impl Ord + use<> {
 }
 
 /// Warns if one command gives several whole addresses to a machine.
-fn warn_of_second_addresses(rules: &[NatRule], plan: &mut Plan) {
+fn warn_of_second_addresses(rules: &[NatRule], plan: &mut ObjectPlan) {
     let halves = rules.iter().filter(|rule| rule.is_leaving_half);
 
     for rule in halves.clone() {

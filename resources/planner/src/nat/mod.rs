@@ -21,7 +21,7 @@ use appliance_resources::packet::TCP;
 use self::rule::NatRule;
 use crate::facts::Facts;
 use crate::fleet::Fleet;
-use crate::plan::{Plan, StatedRule};
+use crate::plan::{ObjectPlan, StatedRule};
 use crate::source::{PlanError, Source};
 
 /// A request to add or remove port forwards, or masquerading.
@@ -49,8 +49,8 @@ impl NatRules {
         self.rules.first()?.nat.end
     }
 
-    pub(crate) fn plan(&self, source: &dyn Source, facts: &Facts) -> Result<Plan, PlanError> {
-        let mut plan = Plan::default();
+    pub(crate) fn plan(&self, source: &dyn Source, facts: &Facts) -> Result<ObjectPlan, PlanError> {
+        let mut plan = ObjectPlan::default();
         let rules = self.with_exits(source, &plan, facts)?;
         rules.write(source, &mut plan)?;
 
@@ -66,7 +66,7 @@ impl NatRules {
     pub(crate) fn with_exits(
         &self,
         source: &dyn Source,
-        plan: &Plan,
+        plan: &ObjectPlan,
         facts: &Facts,
     ) -> Result<Cow<'_, NatRules>, PlanError> {
         let lacks_exits = |rule: &NatRule| rule.whole_address().is_some() && rule.exits.is_empty();
@@ -83,7 +83,7 @@ impl NatRules {
     }
 
     /// Plans the objects, without a look at the hosts.
-    pub(crate) fn write(&self, source: &dyn Source, plan: &mut Plan) -> Result<(), PlanError> {
+    pub(crate) fn write(&self, source: &dyn Source, plan: &mut ObjectPlan) -> Result<(), PlanError> {
         for rule in &self.rules {
             if self.removes {
                 remove(source, plan, rule)?;
@@ -119,13 +119,23 @@ impl NatRules {
     }
 
     /// Says what else the hosts need for these rules.
-    pub(crate) fn compare(&self, fleet: &Fleet<'_>, facts: &Facts, plan: &mut Plan) -> Result<(), PlanError> {
+    pub(crate) fn compare(
+        &self,
+        fleet: &Fleet<'_>,
+        facts: &Facts,
+        plan: &mut ObjectPlan,
+    ) -> Result<(), PlanError> {
         plan.with_known_sockets = facts.own_host.as_ref().map(|own| own.name.clone());
         check::compare(&self.with_exits(fleet.source, plan, facts)?.rules, fleet, facts, plan)
     }
 }
 
-fn add(source: &dyn Source, plan: &mut Plan, rule: &NatRule, comment: Option<&str>) -> Result<(), PlanError> {
+fn add(
+    source: &dyn Source,
+    plan: &mut ObjectPlan,
+    rule: &NatRule,
+    comment: Option<&str>,
+) -> Result<(), PlanError> {
     let key = rule.key();
     if let Some(first) = plan.object(&key).and_then(NatRule::of)
         && (first.nat.action != rule.nat.action || first.nat.end != rule.nat.end)
@@ -165,7 +175,7 @@ fn add(source: &dyn Source, plan: &mut Plan, rule: &NatRule, comment: Option<&st
 }
 
 /// A rule that does not exist is no error, so that a script can be repeated.
-fn remove(source: &dyn Source, plan: &mut Plan, rule: &NatRule) -> Result<(), PlanError> {
+fn remove(source: &dyn Source, plan: &mut ObjectPlan, rule: &NatRule) -> Result<(), PlanError> {
     let mut others = Vec::new();
     let mut is_found = false;
     for key in rule.all_keys() {

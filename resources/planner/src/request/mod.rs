@@ -24,7 +24,7 @@ use crate::facts::Facts;
 use crate::list::List;
 use crate::nat::NatRules;
 use crate::never_block::NeverBlock;
-use crate::plan::Plan;
+use crate::plan::ObjectPlan;
 use crate::protect::Protect;
 use crate::rollback::Rollback;
 use crate::rule::Rules;
@@ -282,7 +282,7 @@ impl Request {
     }
 
     /// Plans the command.
-    pub fn plan(&self, source: &dyn Source, facts: &Facts) -> Result<Plan, PlanError> {
+    pub fn plan(&self, source: &dyn Source, facts: &Facts) -> Result<ObjectPlan, PlanError> {
         let mut plan = self.plan_objects(source, facts)?;
         for result in &mut plan.results {
             result.local_for = facts.local_for.map(|duration| text::duration(duration.as_secs()));
@@ -295,7 +295,7 @@ impl Request {
         Ok(plan)
     }
 
-    fn plan_objects(&self, source: &dyn Source, facts: &Facts) -> Result<Plan, PlanError> {
+    fn plan_objects(&self, source: &dyn Source, facts: &Facts) -> Result<ObjectPlan, PlanError> {
         match self {
             Request::Export => export::plan(source),
             Request::Sync(file) => file.plan(source, facts),

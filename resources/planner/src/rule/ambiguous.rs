@@ -10,17 +10,22 @@ use super::exception::Sides;
 use super::id::{Ends, RuleId};
 use crate::list;
 use crate::peers::Peers;
-use crate::plan::Plan;
+use crate::plan::ObjectPlan;
 use crate::source::{PlanError, Source, is_host};
 use crate::text::{NAMED_MAX, first_names};
 
-pub(super) fn warn(source: &dyn Source, id: &RuleId, ends: &Ends, plan: &mut Plan) -> Result<(), PlanError> {
+pub(super) fn warn(
+    source: &dyn Source,
+    id: &RuleId,
+    ends: &Ends,
+    plan: &mut ObjectPlan,
+) -> Result<(), PlanError> {
     clients_or_servers(id, plan);
     hosts_or_lists(source, id, ends, plan)
 }
 
 /// An exception of a forwarded rule can fit both ends.
-fn clients_or_servers(id: &RuleId, plan: &mut Plan) {
+fn clients_or_servers(id: &RuleId, plan: &mut ObjectPlan) {
     let Some(forward) = &id.forward else { return };
     let Sides { mut clients, mut servers } = id.exception();
 
@@ -51,7 +56,12 @@ fn may_have(end: &Peers, net: &IpNet) -> bool {
 }
 
 /// A host and a list can have the same name.
-fn hosts_or_lists(source: &dyn Source, id: &RuleId, ends: &Ends, plan: &mut Plan) -> Result<(), PlanError> {
+fn hosts_or_lists(
+    source: &dyn Source,
+    id: &RuleId,
+    ends: &Ends,
+    plan: &mut ObjectPlan,
+) -> Result<(), PlanError> {
     let hosts =
         [&ends.own.hosts[..], &ends.other.hosts, &ends.forwarded_to.hosts, &ends.except.hosts].concat();
 

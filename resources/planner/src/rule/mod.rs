@@ -38,7 +38,7 @@ use crate::facts::Facts;
 use crate::fleet::Fleet;
 use crate::list::{List, Purpose};
 use crate::peers::{Resolved, Unknown};
-use crate::plan::{Plan, StatedRule};
+use crate::plan::{ObjectPlan, StatedRule};
 use crate::ports::Ports;
 use crate::rule_command::flag_words;
 use crate::source::{PlanError, Source};
@@ -89,8 +89,8 @@ impl Rules {
         }
     }
 
-    pub(crate) fn plan(&self, source: &dyn Source, facts: &Facts) -> Result<Plan, PlanError> {
-        let mut plan = Plan::default();
+    pub(crate) fn plan(&self, source: &dyn Source, facts: &Facts) -> Result<ObjectPlan, PlanError> {
+        let mut plan = ObjectPlan::default();
         let new_lists = Vec::from_iter(self.list.iter().map(|list| list.name.as_str()));
         let ends = self.write(source, &mut plan, &new_lists, facts)?;
 
@@ -100,7 +100,7 @@ impl Rules {
     }
 
     /// Lists the rules whose effect the command announces.
-    pub(crate) fn state(&self, ends: &Ends, plan: &mut Plan) -> Result<(), PlanError> {
+    pub(crate) fn state(&self, ends: &Ends, plan: &mut ObjectPlan) -> Result<(), PlanError> {
         for id in self.announced(plan)? {
             if self.removes {
                 state_removal(&id, ends, plan);
@@ -113,7 +113,7 @@ impl Rules {
     }
 
     /// The rules of the command, except those that a removal leaves for another profile.
-    fn announced(&self, plan: &Plan) -> Result<Vec<RuleId>, String> {
+    fn announced(&self, plan: &ObjectPlan) -> Result<Vec<RuleId>, String> {
         let mut ids = self.ids()?;
         if self.removes {
             ids.retain(|id| plan.object(&id.key()).is_none());
@@ -127,7 +127,7 @@ impl Rules {
         fleet: &Fleet<'_>,
         facts: &Facts,
         ends: &Ends,
-        plan: &mut Plan,
+        plan: &mut ObjectPlan,
     ) -> Result<(), PlanError> {
         let ids = self.announced(plan)?;
         if let Some(check) = Check::new(fleet, &ids, ends)? {
@@ -163,7 +163,7 @@ impl Rules {
     pub(crate) fn write(
         &self,
         source: &dyn Source,
-        plan: &mut Plan,
+        plan: &mut ObjectPlan,
         new_lists: &[&str],
         facts: &Facts,
     ) -> Result<Ends, PlanError> {
@@ -210,7 +210,7 @@ impl Rules {
     pub(crate) fn remove_remaining(
         &self,
         source: &dyn Source,
-        plan: &mut Plan,
+        plan: &mut ObjectPlan,
         facts: &Facts,
     ) -> Result<(), PlanError> {
         for id in self.ids()? {
@@ -222,7 +222,7 @@ impl Rules {
     }
 
     /// Says which names are from DNS, because hosts and lists win.
-    fn explain_names(&self, ends: &Ends, plan: &mut Plan) {
+    fn explain_names(&self, ends: &Ends, plan: &mut ObjectPlan) {
         let Resolved { domains, hosts, .. } = &ends.other;
         if !domains.is_empty() {
             let effect = match self.common.direction {
@@ -282,7 +282,7 @@ impl Rules {
     pub(crate) fn prepare(
         &self,
         source: &dyn Source,
-        plan: &mut Plan,
+        plan: &mut ObjectPlan,
         ends: &Ends,
         facts: &Facts,
     ) -> Result<(), PlanError> {
@@ -351,7 +351,7 @@ fn with_values_of_exception(error: PlanError) -> PlanError {
 }
 
 /// Notes that the connections of a rule no longer get its verdict. A rule that could never be written has no connections.
-fn state_removal(id: &RuleId, ends: &Ends, plan: &mut Plan) {
+fn state_removal(id: &RuleId, ends: &Ends, plan: &mut ObjectPlan) {
     let mut periods = Periods::default();
     periods.set(NamedOptions::default(), None);
 
@@ -363,7 +363,7 @@ fn state_removal(id: &RuleId, ends: &Ends, plan: &mut Plan) {
 
 pub(crate) fn add_tier(
     source: &dyn Source,
-    plan: &mut Plan,
+    plan: &mut ObjectPlan,
     name: &str,
     order: f64,
 ) -> Result<(), PlanError> {

@@ -8,7 +8,7 @@ use appliance_resources::{Action, Message, PolicyType, ProtocolName};
 
 use super::id::RuleId;
 use crate::fleet::Host;
-use crate::plan::Plan;
+use crate::plan::ObjectPlan;
 use crate::ports::Ports;
 use crate::text::command;
 
@@ -21,7 +21,7 @@ const PASSIVE_PORTS: Ports = Ports::Range { first: 40_000, last: 40_100, protoco
 const ALL_UDP_PORTS: Ports = Ports::Range { first: 1, last: u16::MAX, protocol: Some(ProtocolName::Udp) };
 
 /// `all_ports` are those of the whole command.
-pub(crate) fn explain(id: &RuleId, all_ports: &[Ports], plan: &mut Plan) {
+pub(crate) fn explain(id: &RuleId, all_ports: &[Ports], plan: &mut ObjectPlan) {
     let can_be_passive = |ports: &Ports| matches!(*ports, Ports::Range { first, last, .. } if FTP_PORT < first && first < last);
     if id.action == Action::Allow
         && id.ports.is_only_tcp_port(FTP_PORT)
@@ -44,7 +44,7 @@ pub(crate) fn explain(id: &RuleId, all_ports: &[Ports], plan: &mut Plan) {
 }
 
 /// A TFTP server answers from a new port, so its answer is a new connection in the other direction.
-pub(crate) fn explain_tftp(id: &RuleId, hosts: &[&Host], plan: &mut Plan) {
+pub(crate) fn explain_tftp(id: &RuleId, hosts: &[&Host], plan: &mut ObjectPlan) {
     let is_tftp = id.ports.has(ProtocolName::Udp, TFTP_PORT)
         && matches!(id.ports, Ports::Range { first, last, .. } if first == last);
     if id.action != Action::Allow || id.forward.is_some() || !is_tftp {

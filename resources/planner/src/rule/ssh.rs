@@ -9,7 +9,7 @@ use appliance_resources::{Action, Message, PolicyType, ProtoPort, ProtocolName, 
 
 use super::id::RuleId;
 use crate::fleet::{Fleet, Host};
-use crate::plan::Plan;
+use crate::plan::ObjectPlan;
 use crate::source::PlanError;
 use crate::text::{NAMED_MAX, command, first_names};
 
@@ -24,7 +24,7 @@ pub(super) fn may_concern(id: &RuleId, host: &Host, fleet: &Fleet<'_>) -> bool {
 }
 
 /// Checks an incoming Allow.
-pub(super) fn check_opening(id: &RuleId, host: &Host, plan: &mut Plan) {
+pub(super) fn check_opening(id: &RuleId, host: &Host, plan: &mut ObjectPlan) {
     if !has_ssh_port(id, host) {
         return check_port(id, host, plan);
     }
@@ -46,7 +46,7 @@ pub(super) fn check_opening(id: &RuleId, host: &Host, plan: &mut Plan) {
 }
 
 /// Warns of a rule for the usual port of SSH, if the host has another one.
-pub(super) fn check_port(id: &RuleId, host: &Host, plan: &mut Plan) {
+pub(super) fn check_port(id: &RuleId, host: &Host, plan: &mut ObjectPlan) {
     if id.direction == PolicyType::Ingress
         && id.ports.is_only_tcp_port(SSH_PORT)
         && !has_ssh_port(id, host)
@@ -63,7 +63,7 @@ pub(super) fn check_port(id: &RuleId, host: &Host, plan: &mut Plan) {
 pub(crate) fn check_earlier_rules(
     fleet: &Fleet<'_>,
     hosts: &[&Host],
-    plan: &mut Plan,
+    plan: &mut ObjectPlan,
 ) -> Result<(), PlanError> {
     for policy in &fleet.policies(plan)? {
         let Some(id) = RuleId::of_policy(policy)

@@ -17,7 +17,7 @@ use crate::fleet::Fleet;
 use crate::list;
 use crate::nets::NetSet;
 use crate::peers::{Peers, Resolved, list_name, list_selector};
-use crate::plan::Plan;
+use crate::plan::ObjectPlan;
 use crate::source::PlanError;
 use crate::text::{NAMED_MAX, command, first_names, quoted_words};
 
@@ -34,7 +34,7 @@ pub(super) fn warn(
     ids: &[RuleId],
     ends: &Ends,
     flags: &[String],
-    plan: &mut Plan,
+    plan: &mut ObjectPlan,
 ) -> Result<(), PlanError> {
     let Some(first) = ids.first() else { return Ok(()) };
     if is_only_own_host(first, ends) {
@@ -76,7 +76,7 @@ fn is_only_own_host(id: &RuleId, ends: &Ends) -> bool {
 }
 
 /// Names the addresses in `--except` that the rule does not have anyway.
-fn needless_exceptions(id: &RuleId, plan: &mut Plan) {
+fn needless_exceptions(id: &RuleId, plan: &mut ObjectPlan) {
     let Sides { clients, servers } = id.exception();
     let (excepted, flag) =
         if id.direction == PolicyType::Egress { (servers, "--to") } else { (clients, "--from") };
@@ -130,7 +130,7 @@ fn denies_nothing(ids: &[RuleId], ends: &Ends, flags: &[String]) -> Message {
 }
 
 impl<'a> Members<'a> {
-    fn read(fleet: &'a Fleet<'a>, ends: &Ends, plan: &Plan) -> Result<Members<'a>, PlanError> {
+    fn read(fleet: &'a Fleet<'a>, ends: &Ends, plan: &ObjectPlan) -> Result<Members<'a>, PlanError> {
         let all = [&ends.own, &ends.other, &ends.forwarded_to, &ends.except];
         let selectors = Vec::from_iter(all.into_iter().flat_map(selectors));
         let mut others = list::sets_after(fleet.source, plan, &|labels| matches(&selectors, labels))?;
@@ -145,7 +145,7 @@ impl<'a> Members<'a> {
     }
 
     /// No command stores an empty list, but a list in YAML can be empty, or can wait for its first download.
-    fn empty_lists(&self, id: &RuleId, ends: &Ends, plan: &mut Plan) {
+    fn empty_lists(&self, id: &RuleId, ends: &Ends, plan: &mut ObjectPlan) {
         for name in BTreeSet::from_iter(id.names().map(|name| list_name(name))) {
             let selector = list_selector(name);
             let effect = if ends.except.lists.contains(&selector) {

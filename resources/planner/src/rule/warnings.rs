@@ -14,7 +14,7 @@ use super::{protocols, ssh};
 use crate::block::{Blocked, COUNTED_BANS_MAX};
 use crate::fleet::{self, Fleet, Host};
 use crate::nets::NetSet;
-use crate::plan::Plan;
+use crate::plan::ObjectPlan;
 use crate::ports::Ports;
 use crate::source::{PlanError, in_force};
 use crate::text::{NAMED_MAX, command, first_names};
@@ -47,7 +47,7 @@ impl<'a> Check<'a> {
         Ok(Some(Check { fleet, ids, first, ends, hosts }))
     }
 
-    pub(super) fn added(&self, option: Option<RuleOption>, plan: &mut Plan) -> Result<(), PlanError> {
+    pub(super) fn added(&self, option: Option<RuleOption>, plan: &mut ObjectPlan) -> Result<(), PlanError> {
         self.missing_hosts(plan)?;
         self.other_endpoints(plan);
         self.hosts_behind_nat(plan)?;
@@ -83,7 +83,7 @@ impl<'a> Check<'a> {
         Ok(())
     }
 
-    fn wide_patterns(&self, plan: &mut Plan) {
+    fn wide_patterns(&self, plan: &mut ObjectPlan) {
         let names = &self.ends.other.domains;
         for pattern in names.iter().filter(|name| domain::is_wildcard(name) && name.split('.').count() == 2) {
             plan.warn(
@@ -93,7 +93,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    pub(super) fn removed(&self, plan: &mut Plan) {
+    pub(super) fn removed(&self, plan: &mut ObjectPlan) {
         if self.first.action != Action::Allow {
             return;
         }
@@ -104,7 +104,7 @@ impl<'a> Check<'a> {
     }
 
     /// The comparison in the node leaves out the blocks. A rule for everybody is not meant for blocked addresses.
-    fn blocks(&self, plan: &mut Plan) -> Result<(), PlanError> {
+    fn blocks(&self, plan: &mut ObjectPlan) -> Result<(), PlanError> {
         if self.ends.other.nets.is_empty() && self.ends.other.lists.is_empty() {
             return Ok(());
         }
@@ -113,7 +113,7 @@ impl<'a> Check<'a> {
     }
 
     /// The addresses that the command names, and those that its lists have after the plan.
-    fn client_networks(&self, plan: &Plan) -> Result<NetSet, PlanError> {
+    fn client_networks(&self, plan: &ObjectPlan) -> Result<NetSet, PlanError> {
         let mut nets = self.ends.other.nets.clone();
         let lists: Vec<Selector> =
             self.ends.other.lists.iter().filter_map(|text| text.parse().ok()).collect();
@@ -128,7 +128,7 @@ impl<'a> Check<'a> {
     }
 
     /// Warns of what stays open although the command closes it.
-    fn closing(&self, plan: &mut Plan) {
+    fn closing(&self, plan: &mut ObjectPlan) {
         fleet::warn_of_gaps(&self.hosts, plan);
         if self.first.forward.is_some() || self.first.has_address() {
             return;
@@ -139,7 +139,7 @@ impl<'a> Check<'a> {
     }
 
     /// A `deny` with `--url` leaves out private networks by itself, but it can also name a list that another command has stored.
-    fn private_downloads(&self, plan: &mut Plan) -> Result<(), PlanError> {
+    fn private_downloads(&self, plan: &mut ObjectPlan) -> Result<(), PlanError> {
         for name in self.first.other.names.iter().map(|name| peers::list_name(name)) {
             if !self.ends.other.lists.contains(&peers::list_selector(name))
                 || plan.decides(&list_source::key(name))
@@ -159,7 +159,7 @@ impl<'a> Check<'a> {
     }
 
     /// Two rules that differ only in their exceptions deny each other's exception, so the author probably wants to replace one.
-    fn other_exceptions(&self, plan: &mut Plan) -> Result<(), PlanError> {
+    fn other_exceptions(&self, plan: &mut ObjectPlan) -> Result<(), PlanError> {
         if self.first.except.is_none() {
             return Ok(());
         }
@@ -189,7 +189,7 @@ impl<'a> Check<'a> {
     }
 
     /// A host is named by the labels of its endpoint, so a rule waits for `protect`.
-    fn missing_hosts(&self, plan: &mut Plan) -> Result<(), PlanError> {
+    fn missing_hosts(&self, plan: &mut ObjectPlan) -> Result<(), PlanError> {
         let waiting_nodes = self.waiting_nodes()?;
         let mut named = [
             &self.ends.own.hosts[..],
@@ -258,7 +258,7 @@ impl<'a> Check<'a> {
         Ok(nodes)
     }
 
-    fn warn_of_open(&self, named: &[String], consequence: &str, plan: &mut Plan) {
+    fn warn_of_open(&self, named: &[String], consequence: &str, plan: &mut ObjectPlan) {
         let named = BTreeSet::from_iter(named);
         let open = self.fleet.hosts.iter().filter(|host| host.is_open && named.contains(&host.name));
         let open: BTreeSet<&String> = open.map(|host| &host.name).collect();
@@ -272,7 +272,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    pub(super) fn local_rules(&self, with_local_rules: &BTreeSet<String>, plan: &mut Plan) {
+    pub(super) fn local_rules(&self, with_local_rules: &BTreeSet<String>, plan: &mut ObjectPlan) {
         let names = self.hosts.iter().map(|host| &host.name).filter(|name| with_local_rules.contains(*name));
         let names = first_names(names, NAMED_MAX);
         if !names.is_empty() {
@@ -283,7 +283,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    fn hosts_behind_nat(&self, plan: &mut Plan) -> Result<(), PlanError> {
+    fn hosts_behind_nat(&self, plan: &mut ObjectPlan) -> Result<(), PlanError> {
         let selectors = [&self.ends.other, &self.ends.forwarded_to, &self.ends.except]
             .into_iter()
             .flat_map(|end| &end.selectors);
@@ -299,7 +299,7 @@ impl<'a> Check<'a> {
     }
 
     /// An interface with an endpoint of its own does not have the rules of its protected host.
-    fn other_endpoints(&self, plan: &mut Plan) {
+    fn other_endpoints(&self, plan: &mut ObjectPlan) {
         let enforcing = || self.hosts.iter().filter(|host| !host.is_open);
         let protected: BTreeSet<&String> =
             enforcing().filter(|host| host.is_of_protect()).map(|host| &host.name).collect();
@@ -317,7 +317,11 @@ impl<'a> Check<'a> {
 }
 
 /// Names the blocks that have some of the clients of a rule.
-pub(crate) fn warn_of_blocks(fleet: &Fleet<'_>, clients: &NetSet, plan: &mut Plan) -> Result<(), PlanError> {
+pub(crate) fn warn_of_blocks(
+    fleet: &Fleet<'_>,
+    clients: &NetSet,
+    plan: &mut ObjectPlan,
+) -> Result<(), PlanError> {
     let mut blocks = in_force(fleet.source, Kind::GlobalNetworkSet, BLOCK)?;
     blocks.extend(fleet.source.bans(&|net| clients.overlaps(net), COUNTED_BANS_MAX)?);
     let blocked = Blocked::find(blocks.iter(), fleet.now, |net| clients.overlaps(net));

@@ -9,7 +9,7 @@ use appliance_resources::{Action, AnyResource, GlobalNetworkPolicy, Message, Obj
 use super::id::{Ends, RuleId};
 use super::periods::{NamedOptions, Periods};
 use super::profiles::{Addition, Holders, Profiles};
-use crate::plan::{Plan, metadata};
+use crate::plan::{ObjectPlan, metadata};
 use crate::source::{PlanError, Source};
 use crate::text::quoted_words;
 
@@ -61,7 +61,7 @@ impl<'a> Wanted<'a> {
 /// Plans a rule of `protect --allow`. Scripts repeat that command, so it leaves a rule that a user has made narrower.
 pub(crate) fn add_unless_permanent(
     source: &dyn Source,
-    plan: &mut Plan,
+    plan: &mut ObjectPlan,
     id: &RuleId,
     ends: &Ends,
     wanted: Wanted<'_>,
@@ -89,7 +89,7 @@ pub(crate) fn add_unless_permanent(
 /// Plans the policy of one rule.
 pub(super) fn add(
     source: &dyn Source,
-    plan: &mut Plan,
+    plan: &mut ObjectPlan,
     id: &RuleId,
     ends: &Ends,
     wanted: Wanted<'_>,
@@ -137,7 +137,7 @@ pub(super) fn add(
 
 /// The periods of the stored rule that the command builds on. Warns of what the command replaces.
 fn earlier_periods(
-    plan: &mut Plan,
+    plan: &mut ObjectPlan,
     id: &RuleId,
     ends: &Ends,
     stored: Option<&AnyResource>,
@@ -211,7 +211,7 @@ fn set_comment(metadata: &mut ObjectMeta, comment: Option<&str>) {
 /// Removes a rule, unless another profile needs it. A rule that does not exist is no error, so that a script can be repeated.
 pub(super) fn remove(
     source: &dyn Source,
-    plan: &mut Plan,
+    plan: &mut ObjectPlan,
     id: &RuleId,
     profiles: &Profiles,
     now: Time,

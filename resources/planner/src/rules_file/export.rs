@@ -6,7 +6,7 @@ use appliance_resources::command::WarningReason;
 
 use super::state::{Objects, State};
 use crate::peers::list_name;
-use crate::plan::Plan;
+use crate::plan::ObjectPlan;
 use crate::source::{PlanError, Source};
 use crate::text::first_names;
 
@@ -16,11 +16,11 @@ const HEAD: &str = "# The rules of the cluster. To apply them: appliance ctl syn
 const COMMENT_OBJECTS_MAX: usize = 50;
 
 /// A plan without a change, which has the lines of the file.
-pub(crate) fn plan(source: &dyn Source) -> Result<Plan, PlanError> {
-    let (objects, unchanged) = (Objects::read(source)?, Plan::default());
+pub(crate) fn plan(source: &dyn Source) -> Result<ObjectPlan, PlanError> {
+    let (objects, unchanged) = (Objects::read(source)?, ObjectPlan::default());
     let state = objects.state(&unchanged);
     let lines = state.lines();
-    let mut plan = Plan::default();
+    let mut plan = ObjectPlan::default();
     plan.exported.push(HEAD.to_owned());
     let notes = notes(&state, &|list| lines.sources.contains(list));
     let groups = [

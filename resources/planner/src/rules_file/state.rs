@@ -15,7 +15,7 @@ use crate::cluster_access::ClusterClients;
 use crate::list_source;
 use crate::nat::rule::NatRule;
 use crate::peers::list_name;
-use crate::plan::{Operation, Plan};
+use crate::plan::{ObjectPlan, Operation};
 use crate::rule::id::{RuleId, uses_list};
 use crate::rule::periods::{Options, Periods};
 use crate::source::{PlanError, Source, as_configuration};
@@ -103,7 +103,7 @@ impl Objects {
     }
 
     /// The state after a plan.
-    pub(super) fn state<'a>(&'a self, plan: &'a Plan) -> State<'a> {
+    pub(super) fn state<'a>(&'a self, plan: &'a ObjectPlan) -> State<'a> {
         let mut objects: BTreeMap<&ResourceKey, &AnyResource> = self.0.iter().collect();
         for step in plan.changes() {
             match &step.operation {

@@ -21,7 +21,7 @@ use crate::list::{self, Purpose};
 use crate::nat::NatRules;
 use crate::never_block::warn_of_ssh_clients;
 use crate::peers::{Meaning, as_domain, blocked_list, list_name};
-use crate::plan::{Plan, StatedRule};
+use crate::plan::{ObjectPlan, StatedRule};
 use crate::protect::{Protect, Stored};
 use crate::rule::id::{Ends, RuleId};
 use crate::rule::periods::{Options, Periods};
@@ -43,7 +43,7 @@ struct Planner<'a> {
     objects: &'a Objects,
     state: &'a State<'a>,
     facts: &'a Facts,
-    plan: Plan,
+    plan: ObjectPlan,
     /// The lists whose content changes, and the rules whose names change their meaning, for the difference.
     new_contents: Vec<String>,
     /// The lines that give a list another content.
@@ -58,8 +58,8 @@ struct Wanted<'a> {
 }
 
 impl RulesFile {
-    pub(crate) fn plan(&self, source: &dyn Source, facts: &Facts) -> Result<Plan, PlanError> {
-        let (objects, unchanged) = (Objects::read(source)?, Plan::default());
+    pub(crate) fn plan(&self, source: &dyn Source, facts: &Facts) -> Result<ObjectPlan, PlanError> {
+        let (objects, unchanged) = (Objects::read(source)?, ObjectPlan::default());
         let state = &objects.state(&unchanged);
         let mut planner = Planner {
             file: self,
@@ -67,7 +67,7 @@ impl RulesFile {
             objects: &objects,
             state,
             facts,
-            plan: Plan::default(),
+            plan: ObjectPlan::default(),
             new_contents: Vec::new(),
             lines_of_changed_lists: BTreeSet::new(),
         };
@@ -159,7 +159,7 @@ impl<'a> Planner<'a> {
                 }
                 continue;
             }
-            let mut planned = Plan::default();
+            let mut planned = ObjectPlan::default();
             on_line(*line, list.replace(self.source, self.facts, &mut planned, *purpose))?;
             if planned.is_change() {
                 self.lines_of_changed_lists.insert(*line);
@@ -297,7 +297,7 @@ impl<'a> Planner<'a> {
         for numbered @ Numbered { line, value: rules } in &self.file.nat {
             let rules = on_line(*line, rules.with_exits(self.source, &self.plan, self.facts))?;
 
-            let mut planned = Plan::default();
+            let mut planned = ObjectPlan::default();
             for rule in &rules.rules {
                 let key = rule.key();
                 let stored = self.objects.get(&key);
@@ -417,7 +417,7 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    fn finish(mut self) -> Result<Plan, PlanError> {
+    fn finish(mut self) -> Result<ObjectPlan, PlanError> {
         let after = self.objects.state(&self.plan);
         let mut difference = difference(self.state, &after);
         let mut left_alone = Vec::from_iter(left_alone(&after).into_iter().map(Message::from));

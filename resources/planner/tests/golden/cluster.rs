@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use appliance_analysis::tracer::{Member, Tracer};
+use appliance_analysis::tracer::{Member, PreparedPolicy};
 use appliance_planner::source::{PlanError, Source};
 use appliance_resources::expiry::Time;
 use appliance_resources::host::sites::Visibility;
@@ -108,7 +108,7 @@ impl Cluster {
     }
 
     /// The policy that the hosts enforce, prepared for the evaluator.
-    pub(crate) fn tracer(&self, now: Time) -> Tracer {
+    pub(crate) fn policy(&self, now: Time) -> PreparedPolicy {
         /// The ports of the API and of Raft.
         const CLUSTER_PORTS: [u16; 2] = [6443, 2380];
 
@@ -127,7 +127,7 @@ impl Cluster {
             members.push(Member { name: name.clone(), always_open, network, ..Member::default() });
         }
 
-        let stored = Tracer::new(self.objects.values().cloned().collect(), &reported, members);
+        let stored = PreparedPolicy::new(self.objects.values().cloned().collect(), &reported, members);
         let in_force = stored.with_changes(self.on_trial.clone());
         in_force.at(now).unwrap_or(in_force)
     }

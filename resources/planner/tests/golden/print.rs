@@ -1,6 +1,6 @@
 //! Prints plans and objects in a few lines each.
 
-use appliance_planner::plan::{Operation, Plan};
+use appliance_planner::plan::{ObjectPlan, Operation};
 use appliance_resources::command::CommandStatus;
 use appliance_resources::protection::COMMAND;
 use appliance_resources::rule_text::RuleText;
@@ -24,7 +24,7 @@ pub(crate) fn statements(status: &CommandStatus) -> Vec<String> {
 }
 
 /// The changes of a plan in their order, and then its other preconditions.
-pub(crate) fn steps(plan: &Plan, stored: &Objects) -> Vec<String> {
+pub(crate) fn steps(plan: &ObjectPlan, stored: &Objects) -> Vec<String> {
     let mut lines = Vec::new();
     let mut conditions = Vec::new();
     for step in plan.steps() {

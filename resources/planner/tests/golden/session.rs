@@ -10,7 +10,7 @@ use appliance_planner::handover::merge;
 use appliance_planner::list::List;
 use appliance_planner::nets::NetSet;
 use appliance_planner::never_block::Remainder;
-use appliance_planner::plan::{Operation, Plan};
+use appliance_planner::plan::{ObjectPlan, Operation};
 use appliance_planner::protect::{self, SshSearch};
 use appliance_planner::request::{Defaults, Need, Request, token_protection};
 use appliance_planner::rollback::Rollback;
@@ -89,7 +89,7 @@ impl Session for PlannerSession {
 
 impl PlannerSession {
     /// Only plans a command.
-    pub(crate) fn plan(&self, verb: &str, arguments: &str) -> Plan {
+    pub(crate) fn plan(&self, verb: &str, arguments: &str) -> ObjectPlan {
         let spec = decode(&command_line::parse(verb, arguments)).unwrap();
 
         self.case.plan(&spec, &self.case.cluster).unwrap()
@@ -109,7 +109,7 @@ impl Case {
         let mut status = plan.status(false);
         if self.parse(&spec)?.can_have_side_effects() {
             status.warn(effects::warnings(
-                &cluster.tracer(self.now),
+                &cluster.policy(self.now),
                 effects::Change::of_plan(&plan),
                 &|| true,
             ));
@@ -132,7 +132,7 @@ impl Case {
         Ok(output)
     }
 
-    fn plan(&self, spec: &CommandSpec, cluster: &Cluster) -> Result<Plan, String> {
+    fn plan(&self, spec: &CommandSpec, cluster: &Cluster) -> Result<ObjectPlan, String> {
         let request = self.parse(spec)?;
         request
             .plan(cluster, &self.gather(spec, request.needs()))
@@ -424,7 +424,7 @@ fn decode(spec: &Value) -> Result<CommandSpec, String> {
 }
 
 /// The changes of a plan. Each object must have one step with its stored version, and the store refuses an invalid one.
-fn checked_changes(plan: &Plan, stored: &Objects) -> Result<Changes, String> {
+fn checked_changes(plan: &ObjectPlan, stored: &Objects) -> Result<Changes, String> {
     let mut keys = BTreeSet::new();
     let mut changes = Changes::new();
     for step in plan.steps() {

@@ -8,7 +8,7 @@ use appliance_analysis::traffic::StoppedWorking;
 use appliance_resources::command::CommandWarning;
 use serde::{Deserialize, Serialize};
 
-use super::plan::AccessPlan;
+use super::plan::Plan;
 use super::traffic::TrafficStatus;
 
 /// The status of an Impact.
@@ -31,7 +31,7 @@ pub struct ImpactStatus {
     pub needs_trial: Option<Vec<String>>,
     /// With `?plan=true`: the plan. An older node has none.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub plan: Option<AccessPlan>,
+    pub plan: Option<Plan>,
 }
 
 /// The status of an Impact with `trial`.

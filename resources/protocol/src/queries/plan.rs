@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Serialize, Deserialize)]
 pub struct PlanStatus {
     /// The plan.
-    pub plan: AccessPlan,
+    pub plan: Plan,
     /// The cases of PolicyTests that the change breaks.
     pub tests: Vec<CaseReport>,
 }
@@ -19,7 +19,7 @@ pub struct PlanStatus {
 /// What a change does, and to whom.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct AccessPlan {
+pub struct Plan {
     /// The rows that differ.
     pub change: AccessChange,
     /// The clients that lose access according to their host, but fit no row, by their port.
@@ -30,7 +30,7 @@ pub struct AccessPlan {
     pub advice: BTreeMap<String, Vec<Message>>,
 }
 
-impl AccessPlan {
+impl Plan {
     /// Whether it is certain that the change opens and closes nothing.
     pub fn is_empty(&self) -> bool {
         self.change.groups.is_empty() && self.other_losers.is_empty()

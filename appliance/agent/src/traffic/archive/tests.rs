@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use appliance_analysis::tracer::{Question, Tracer};
+use appliance_analysis::tracer::{PreparedPolicy, Question};
 use appliance_analysis::traffic::{Decision, Key, Names, Outcome, Suggestion, is_public};
 use appliance_resources::packet::check::Check;
 use appliance_resources::rule::verdict::Verdict;
@@ -87,7 +87,7 @@ fn policy_for_a_week_admits_all_answered_flows_and_no_scan() {
     }
 
     let hosts = BTreeMap::from([("h100".to_owned(), archive.observation(7 * DAY, 7 * DAY))]);
-    let before = Tracer::new(endpoints(), &Default::default(), Vec::new());
+    let before = PreparedPolicy::new(endpoints(), &Default::default(), Vec::new());
     let suggestion = Suggestion::new(&Names::new(&before), &hosts, false, None);
     let rules: Vec<_> = suggestion.ingress.iter().map(|suggested| &suggested.rule).collect();
     let policy = |name: &str, spec| object("GlobalNetworkPolicy", &json!({"name": name}), &spec);
@@ -95,7 +95,7 @@ fn policy_for_a_week_admits_all_answered_flows_and_no_scan() {
         policy("suggested", json!({"selector": "role == 'db'", "ingress": rules})),
         policy("out", json!({"egress": [{"action": "Allow"}]})),
     ];
-    let after = Tracer::new([endpoints(), policies.into()].concat(), &Default::default(), Vec::new());
+    let after = PreparedPolicy::new([endpoints(), policies.into()].concat(), &Default::default(), Vec::new());
     for (rows, expected) in [(needed, Verdict::Allow), (scans, Verdict::Deny)] {
         for Row { key, .. } in rows {
             let question = Question::new(&key.source.to_string(), &format!("10.0.0.100:{}", key.port))

@@ -12,7 +12,7 @@ use appliance_cluster::members::theft::Theft;
 use appliance_cluster::records::{self, MemberId, MemberRecord, RemovedRecord, host_network};
 use appliance_registry::error::ApiError;
 use appliance_registry::expanded_change::ExpandedChange;
-use appliance_registry::policy_cache::prepared::Prepared;
+use appliance_registry::policy_cache::prepared::CachedPolicy;
 use appliance_registry::stored;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::{AnyResource, HostEndpoint, Kind, ResourceKey};
@@ -120,12 +120,12 @@ pub(super) async fn unrestrict(api: &Api, host: &str) -> Result<Step, ApiError> 
 }
 
 /// The endpoints of a member with only those reported addresses from which it connects.
-fn with_seen_addresses(stored: &Prepared, member: &MemberRecord) -> Changes {
+fn with_seen_addresses(stored: &CachedPolicy, member: &MemberRecord) -> Changes {
     let hosts = BTreeSet::from([member.name.clone()]);
 
     let mut changes = Changes::new();
     for (key, mut endpoint) in with_reported_addresses(stored, &hosts) {
-        let Some(AnyResource::HostEndpoint(completed)) = stored.tracer.object(&key) else { continue };
+        let Some(AnyResource::HostEndpoint(completed)) = stored.policy.object(&key) else { continue };
         let is_seen = |text: &&String| text.parse().is_ok_and(|address| member.seen.contains(&address));
 
         endpoint.spec.expected_ips = completed.spec.expected_ips.iter().filter(is_seen).cloned().collect();
@@ -142,7 +142,7 @@ pub(super) async fn recover(api: &Api) -> Result<Step, ApiError> {
 
     let stored = api.registry.policy().await?;
     let undone = api.registry.open_trial_changes()?;
-    let changes = undone.keys().map(|key| (key.clone(), stored.tracer.object(key).cloned())).collect();
+    let changes = undone.keys().map(|key| (key.clone(), stored.policy.object(key).cloned())).collect();
 
     let hosts = Some([api.cluster().node_name.clone()].into());
     let own = ExpandedChange { changes, undone, hosts, ..ExpandedChange::default() };
@@ -164,7 +164,7 @@ fn for_other_hosts(api: &Api, hosts: &BTreeSet<String>, changes: Changes) -> Res
 
 /// The endpoints of these hosts that have no addresses of their own.
 fn with_reported_addresses<'a>(
-    stored: &'a Prepared,
+    stored: &'a CachedPolicy,
     hosts: &'a BTreeSet<String>,
 ) -> impl Iterator<Item = (ResourceKey, HostEndpoint)> + 'a {
     let records = stored.records.iter().filter(|(key, _)| key.kind == Kind::HostEndpoint);

@@ -87,7 +87,7 @@ impl Step {
 
         let pairs = queries::calculate(move |may_continue| {
             let pair = |change: &ExpandedChange| {
-                let states = change.states_with(&stored.tracer, Changes::new());
+                let states = change.states_with(&stored.policy, Changes::new());
                 let mut hosts =
                     &AccessChange::concerned_hosts(&states.before, &states.after, may_continue) & &members;
                 hosts.retain(|host| change.applies_to(host));

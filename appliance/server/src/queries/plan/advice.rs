@@ -12,7 +12,7 @@ use appliance_analysis::exposure::Service;
 use appliance_analysis::kubernetes::KubernetesAdvice;
 use appliance_analysis::remedy::Remedy;
 use appliance_analysis::traffic::{Adviser, Places};
-use appliance_protocol::queries::plan::AccessPlan;
+use appliance_protocol::queries::plan::Plan;
 use appliance_registry::expanded_change::States;
 use appliance_resources::Message;
 use appliance_resources::address::Family;
@@ -41,7 +41,7 @@ struct Need {
 }
 
 pub(super) fn add(
-    plan: &mut AccessPlan,
+    plan: &mut Plan,
     states: &States,
     mut scope: ChangeScope,
     is_join: bool,

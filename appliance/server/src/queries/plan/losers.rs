@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use appliance_agent::connections::messages::OPEN_FLOWS_MAX;
 use appliance_analysis::access::{ChangeScope, ChangedRow, Connection, LostClient, Ports, Way};
 use appliance_analysis::traffic::{Direction, Key, Names};
-use appliance_protocol::queries::plan::AccessPlan;
+use appliance_protocol::queries::plan::Plan;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::{CLIENT_PORT, ICMP, ICMP_V6, UDP, WITH_PORTS};
 
@@ -29,7 +29,7 @@ struct Stopped<'a> {
 
 /// Without `shows_traffic`, the plan tells neither the addresses of the clients nor the ports that only they reveal.
 pub(super) fn add(
-    plan: &mut AccessPlan,
+    plan: &mut Plan,
     answers: &Answers,
     scope: &ChangeScope,
     names: &Names<'_>,
@@ -78,7 +78,7 @@ pub(super) fn add(
 }
 
 /// Leaves only the number of the clients, for a viewer.
-fn hide_addresses(plan: &mut AccessPlan) {
+fn hide_addresses(plan: &mut Plan) {
     let rows = plan.change.groups.iter_mut().flat_map(|group| &mut group.rows);
     for client in rows.map(|row| &mut row.losers).chain(plan.other_losers.values_mut()).flatten() {
         *client = LostClient {
@@ -106,7 +106,7 @@ impl Stopped<'_> {
     }
 
     /// The list to which the flow belongs. `None` if the change makes no difference to it.
-    fn losers_in<'p>(&self, plan: &'p mut AccessPlan, names_port: bool) -> Option<&'p mut Vec<LostClient>> {
+    fn losers_in<'p>(&self, plan: &'p mut Plan, names_port: bool) -> Option<&'p mut Vec<LostClient>> {
         let mut groups = plan.change.groups.iter_mut();
         let group = groups.find(|group| group.hosts.iter().any(|host| host == self.host));
 

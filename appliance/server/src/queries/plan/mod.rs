@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use appliance_analysis::access::{AccessChange, ChangeScope, Unknown};
 use appliance_analysis::exposure::Inventory;
 use appliance_analysis::traffic::Names;
-use appliance_protocol::queries::plan::AccessPlan;
+use appliance_protocol::queries::plan::Plan;
 use appliance_registry::error::ApiError;
 use appliance_registry::expanded_change::{ExpandedChange, States};
 use appliance_registry::local_rules;
@@ -34,7 +34,7 @@ pub(super) async fn make(
     change: &ExpandedChange,
     states: States,
     mut answers: Answers,
-) -> Result<AccessPlan, ApiError> {
+) -> Result<Plan, ApiError> {
     let shows_traffic = traffic::authorise(api, call).is_ok();
     let wants_advice = takes_advice(call.query);
     let is_join = !change.undone.is_empty();
@@ -45,7 +45,7 @@ pub(super) async fn make(
 
         let scope = take_scope(&mut answers);
         let rows = AccessChange::new(&states.before, &states.after, &scope, &may_continue);
-        let mut plan = AccessPlan { change: rows, ..AccessPlan::default() };
+        let mut plan = Plan { change: rows, ..Plan::default() };
 
         losers::add(&mut plan, &answers, &scope, &Names::new(&states.before), shows_traffic);
         add_unknown(&mut plan, &answers, is_join);
@@ -62,11 +62,11 @@ pub(crate) fn of_pairs(
     pairs: &[(States, BTreeSet<String>)],
     mut answers: Answers,
     is_wanted: &dyn Fn() -> bool,
-) -> AccessPlan {
+) -> Plan {
     let deadline = Instant::now() + TIME_LIMIT;
     let may_continue = || is_wanted() && Instant::now() < deadline;
 
-    let mut plan = AccessPlan::default();
+    let mut plan = Plan::default();
     let mut scope = take_scope(&mut answers);
     for (states, hosts) in pairs {
         scope.hosts = Some(hosts.clone());
@@ -98,7 +98,7 @@ fn take_scope(answers: &mut Answers) -> ChangeScope {
 }
 
 /// A join gets no remark about missing clients: its plan is made after the change, when only connected clients can be found.
-fn add_unknown(plan: &mut AccessPlan, answers: &Answers, is_join: bool) {
+fn add_unknown(plan: &mut Plan, answers: &Answers, is_join: bool) {
     for group in &plan.change.groups {
         let takes_access = group.rows.iter().any(|row| !row.lost.is_nobody());
 

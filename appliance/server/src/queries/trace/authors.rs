@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use appliance_analysis::tracer::Answer;
 use appliance_registry::history::History;
 use appliance_registry::parallel::MayContinue;
-use appliance_registry::policy_cache::prepared::Prepared;
+use appliance_registry::policy_cache::prepared::CachedPolicy;
 use appliance_resources::PolicyType;
 use appliance_resources::packet::origin::{Change, Origin};
 use appliance_storage::{Fatal, Record, Revision};
@@ -18,7 +18,7 @@ const VERSIONS_MAX: usize = 100;
 
 pub(crate) struct Authors<'a> {
     history: &'a History,
-    policy: &'a Prepared,
+    cached: &'a CachedPolicy,
     may_continue: MayContinue<'a>,
     /// Many objects can have the same revision.
     known: BTreeMap<Revision, Change>,
@@ -27,10 +27,10 @@ pub(crate) struct Authors<'a> {
 impl<'a> Authors<'a> {
     pub(crate) fn new(
         history: &'a History,
-        policy: &'a Prepared,
+        cached: &'a CachedPolicy,
         may_continue: MayContinue<'a>,
     ) -> Authors<'a> {
-        Authors { history, policy, may_continue, known: BTreeMap::new() }
+        Authors { history, cached, may_continue, known: BTreeMap::new() }
     }
 
     /// Adds the change to each step that has an object. Objects of the request have none.
@@ -45,11 +45,11 @@ impl<'a> Authors<'a> {
 
     /// The last change of an object or of its rule.
     pub(crate) fn of(&mut self, origin: &Origin) -> Result<Option<Change>, Fatal> {
-        if let Some(key) = self.policy.tracer.nat_source(&origin.key) {
+        if let Some(key) = self.cached.policy.nat_source(&origin.key) {
             return self.of(&Origin { key, rule: None });
         }
 
-        let Some(record) = self.policy.records.get(&origin.key) else { return Ok(None) };
+        let Some(record) = self.cached.records.get(&origin.key) else { return Ok(None) };
         if !(self.may_continue)() {
             return Ok(None);
         }

@@ -12,7 +12,7 @@ use appliance_cluster::records::feature_level::{self, REPLICAS};
 use appliance_protocol::queries::trace::{Host, LiveTraceStatus};
 use appliance_registry::error::ApiError;
 use appliance_registry::parallel;
-use appliance_registry::policy_cache::prepared::Prepared;
+use appliance_registry::policy_cache::prepared::CachedPolicy;
 use appliance_resources::packet::live_trace::{DURATION_MAX, FLOWS_MAX, Flow, Step};
 use appliance_resources::packet::origin::Origin;
 use appliance_resources::rule::verdict::Verdict;
@@ -45,8 +45,8 @@ pub(super) async fn trace(
     }
     let duration = check(spec)?;
     let stored = policy(api, None).await?;
-    names::resolve(api, &stored.tracer, &mut question).await?;
-    let places = stored.tracer.places(&question);
+    names::resolve(api, &stored.policy, &mut question).await?;
+    let places = stored.policy.places(&question);
     drop(stored);
     let Places { nodes, pairs } = places.map_err(Status::from)?;
     if pairs.len() > FLOWS_MAX {
@@ -81,7 +81,7 @@ async fn of_sockets(api: &Api, question: &Question) -> Result<Vec<Remark>, ApiEr
     let ways = ways(&stored, question).await?;
     let facts = host_facts::ask(api, Inquiry { clients: BTreeSet::new(), ..Inquiry::of_ways(&ways) }).await;
 
-    queries::calculate(move |_| Diagnosis { tracer: &stored.tracer, facts: &facts }.of_sockets(&ways)).await
+    queries::calculate(move |_| Diagnosis { policy: &stored.policy, facts: &facts }.of_sockets(&ways)).await
 }
 
 /// Checks the fields, and returns the duration.
@@ -101,7 +101,7 @@ fn check(spec: &Spec) -> Result<Option<Duration>, ApiError> {
     duration.map(Some).ok_or_else(|| Status::bad_field("spec.for", "write a duration from 1s to 10m").into())
 }
 
-async fn policy(api: &Api, revision: Option<u64>) -> Result<Arc<Prepared>, ApiError> {
+async fn policy(api: &Api, revision: Option<u64>) -> Result<Arc<CachedPolicy>, ApiError> {
     prepare(api, &Spec { revision, ..Spec::default() }, Vec::new()).await
 }
 

@@ -32,7 +32,7 @@ use appliance_registry::history::History;
 use appliance_registry::options::Freshness;
 use appliance_registry::parallel::MayContinue;
 use appliance_registry::policy_cache;
-use appliance_registry::policy_cache::prepared::Prepared;
+use appliance_registry::policy_cache::prepared::CachedPolicy;
 use appliance_resources::host::state::GapKind;
 use appliance_resources::{AnyResource, Message, Rule, Status};
 use appliance_storage::Revision;
@@ -136,7 +136,7 @@ pub(crate) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
 
     let may_be_old = spec.is_current() && !catch_up(api).await;
     let mut prepared = prepare(api, &spec, clients(&question)).await?;
-    let mut notes = names::resolve(api, &prepared.tracer, &mut question).await?;
+    let mut notes = names::resolve(api, &prepared.policy, &mut question).await?;
     if matches!(question.from, Peer::Domain { .. }) {
         prepared = prepare(api, &spec, clients(&question)).await?;
     }
@@ -163,8 +163,8 @@ pub(crate) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         }
     }
     let local_objects = local.by_host.values().flat_map(|objects| objects.values().flatten());
-    if prepared.tracer.has_domains() || local_objects.flat_map(AnyResource::rules).any(Rule::has_domains) {
-        notes.extend(names::add_known(api, &prepared.tracer, &mut question).await);
+    if prepared.policy.has_domains() || local_objects.flat_map(AnyResource::rules).any(Rule::has_domains) {
+        notes.extend(names::add_known(api, &prepared.policy, &mut question).await);
     }
 
     let history = api.registry.history().clone();
@@ -193,11 +193,11 @@ pub(crate) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
 }
 
 /// The packets at both ends, at the routers between them, and at the target of a port forward.
-async fn ways(prepared: &Arc<Prepared>, question: &Question) -> Result<Vec<Vec<PacketAt>>, ApiError> {
+async fn ways(prepared: &Arc<CachedPolicy>, question: &Question) -> Result<Vec<Vec<PacketAt>>, ApiError> {
     let prepared = Arc::clone(prepared);
     let question = question.clone();
 
-    queries::calculate(move |_| prepared.tracer.ways(&question)).await
+    queries::calculate(move |_| prepared.policy.ways(&question)).await
 }
 
 /// Says whether the answer includes the trial that is open at its revision.
@@ -248,7 +248,7 @@ fn clients(question: &Question) -> Vec<IpAddr> {
 }
 
 /// The policy for an answer, with the bans of these clients.
-async fn prepare(api: &Api, spec: &Spec, clients: Vec<IpAddr>) -> Result<Arc<Prepared>, ApiError> {
+async fn prepare(api: &Api, spec: &Spec, clients: Vec<IpAddr>) -> Result<Arc<CachedPolicy>, ApiError> {
     let registry = &api.registry;
     let mut changes = if spec.trial { state::trial_changes(registry)? } else { Default::default() };
     changes.extend(policy_cache::changes::of_request(&spec.objects, &[])?);
@@ -266,19 +266,19 @@ async fn prepare(api: &Api, spec: &Spec, clients: Vec<IpAddr>) -> Result<Arc<Pre
 /// A question about the past or about other objects has no facts about the `present`.
 fn answer(
     history: &History,
-    prepared: &Prepared,
+    prepared: &CachedPolicy,
     local: LocalRules,
     present: Option<&Present>,
     question: &Question,
     may_continue: MayContinue<'_>,
 ) -> Result<TraceStatus, ApiError> {
     let with_local =
-        (!local.by_host.is_empty()).then(|| prepared.tracer.with_local_rules(local.by_host.clone()));
-    let tracer = with_local.as_ref().unwrap_or(&prepared.tracer);
+        (!local.by_host.is_empty()).then(|| prepared.policy.with_local_rules(local.by_host.clone()));
+    let policy = with_local.as_ref().unwrap_or(&prepared.policy);
 
-    let mut answer = tracer.answer(question).map_err(Status::from)?;
+    let mut answer = policy.answer(question).map_err(Status::from)?;
     if let Some(Present { ways, facts, is_inquired }) = present {
-        let diagnosis = Diagnosis { tracer, facts };
+        let diagnosis = Diagnosis { policy, facts };
         diagnosis.add_reported(ways, &mut answer);
         if *is_inquired {
             diagnosis.add_inquired(question, ways, &mut answer);
@@ -286,10 +286,10 @@ fn answer(
     }
     answer.add_notes(local.notes);
     if question.each_rule {
-        let names = Names::new(&prepared.tracer);
+        let names = Names::new(&prepared.policy);
         answer.halves.iter_mut().for_each(|half| names.explain(half));
 
-        let adviser = Adviser::new(&prepared.tracer, may_continue).with_local_rules(local.by_host);
+        let adviser = Adviser::new(&prepared.policy, may_continue).with_local_rules(local.by_host);
         adviser.add_to_trace(question, &mut answer);
     }
     Authors::new(history, prepared, may_continue).add_to(&mut answer)?;

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use appliance_agent::dns_names::{Reply, Request, Subject, TIME_LIMIT};
 use appliance_agent::questions::Question as NodeQuestion;
 use appliance_agent::questions::ask_nodes::AskNodes;
-use appliance_analysis::tracer::{Peer, Question, Tracer};
+use appliance_analysis::tracer::{Peer, PreparedPolicy, Question};
 use appliance_registry::error::ApiError;
 use appliance_resources::Status;
 use appliance_resources::address::Family;
@@ -23,24 +23,24 @@ const ADDRESSES_MAX: usize = 4;
 /// Returns the notes for the answer.
 pub(super) async fn resolve(
     api: &Api,
-    tracer: &Tracer,
+    policy: &PreparedPolicy,
     question: &mut Question,
 ) -> Result<Vec<String>, ApiError> {
     let mut notes = Vec::new();
-    if let Some(name) = tracer.domain_of(&question.to) {
+    if let Some(name) = policy.domain_of(&question.to) {
         question.to =
-            look_up(api, "spec.to", name, tracer.member_at(&question.from, question), &mut notes).await?;
+            look_up(api, "spec.to", name, policy.member_at(&question.from, question), &mut notes).await?;
     }
-    if let Some(name) = tracer.domain_of(&question.from) {
+    if let Some(name) = policy.domain_of(&question.from) {
         question.from =
-            look_up(api, "spec.from", name, tracer.member_at(&question.to, question), &mut notes).await?;
+            look_up(api, "spec.from", name, policy.member_at(&question.to, question), &mut notes).await?;
     }
     Ok(notes)
 }
 
 /// Asks the hosts of the question by which names they know its addresses. Returns the notes for the answer.
-pub(super) async fn add_known(api: &Api, tracer: &Tracer, question: &mut Question) -> Vec<String> {
-    let places = tracer.places(question).unwrap_or_default();
+pub(super) async fn add_known(api: &Api, policy: &PreparedPolicy, question: &mut Question) -> Vec<String> {
+    let places = policy.places(question).unwrap_or_default();
     let pairs: Vec<(IpAddr, IpAddr)> =
         places.pairs.iter().map(|(client, server)| (client.ip(), server.ip())).collect();
     let replies =
@@ -55,7 +55,7 @@ pub(super) async fn add_known(api: &Api, tracer: &Tracer, question: &mut Questio
         };
 
         // The lookup of a trace opens no address, but that of a program would.
-        let is_client = tracer.member_at(&question.from, question) == Some(node.as_str());
+        let is_client = policy.member_at(&question.from, question) == Some(node.as_str());
         let looked_up = match &question.to {
             Peer::Domain { name, .. } if is_client => Some(name.clone()),
             _ => None,

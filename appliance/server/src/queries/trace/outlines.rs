@@ -8,7 +8,7 @@ use appliance_agent::questions::{Question as NodeQuestion, port_rules};
 use appliance_agent::services::TIME_LIMIT;
 use appliance_analysis::tracer::{PortRules, Question};
 use appliance_registry::error::ApiError;
-use appliance_registry::policy_cache::prepared::Prepared;
+use appliance_registry::policy_cache::prepared::CachedPolicy;
 
 use crate::api::Api;
 use crate::queries;
@@ -16,18 +16,18 @@ use crate::queries;
 /// The same policy with the present rules of those hosts. A host that does not answer keeps its outline.
 pub(super) async fn fill(
     api: &Api,
-    prepared: Arc<Prepared>,
+    prepared: Arc<CachedPolicy>,
     question: &Question,
-) -> Result<Arc<Prepared>, ApiError> {
+) -> Result<Arc<CachedPolicy>, ApiError> {
     let port = question.message.port;
     let (stored, question) = (Arc::clone(&prepared), question.clone());
-    let hosts = queries::calculate(move |_| stored.tracer.hosts_with_outlines(&question)).await?;
+    let hosts = queries::calculate(move |_| stored.policy.hosts_with_outlines(&question)).await?;
 
     let rules = ask(api, hosts, port).await;
     if rules.is_empty() {
         return Ok(prepared);
     }
-    queries::calculate(move |_| Arc::new(prepared.with_tracer(prepared.tracer.with_port_rules(port, &rules))))
+    queries::calculate(move |_| Arc::new(prepared.with_policy(prepared.policy.with_port_rules(port, &rules))))
         .await
 }
 

@@ -10,7 +10,7 @@ use appliance_registry::error::ApiError;
 use appliance_registry::history::{History, ListError};
 use appliance_registry::open_trial::OpenTrial;
 use appliance_registry::options::Freshness;
-use appliance_registry::policy_cache::prepared::{Prepared, prefixes};
+use appliance_registry::policy_cache::prepared::{CachedPolicy, prefixes};
 use appliance_registry::registry::Registry;
 use appliance_resources::Status;
 use appliance_resources::expiry::{EARLIEST, Time};
@@ -38,7 +38,7 @@ pub(crate) fn revision(
 pub(crate) async fn with_bans(
     registry: &Registry,
     addresses: Vec<IpAddr>,
-) -> Result<Arc<Prepared>, ApiError> {
+) -> Result<Arc<CachedPolicy>, ApiError> {
     let (policy, reader) = (registry.policy().await?, registry.reader().clone());
     Ok(queries::calculate(move |_| policy.with_bans(&reader, addresses)).await??)
 }
@@ -49,7 +49,7 @@ pub(crate) async fn at(
     registry: &Registry,
     revision: Revision,
     client: Option<IpAddr>,
-) -> Result<Prepared, ApiError> {
+) -> Result<CachedPolicy, ApiError> {
     if registry.is_future(revision.0) {
         registry.wait_until_fresh(Freshness::Latest).await?;
     }
@@ -73,7 +73,7 @@ pub(crate) async fn at(
         .ok()
         .flatten()
         .map_or(EARLIEST.into(), |author| Time(author.time / 1_000));
-    queries::calculate(move |_| Prepared::new(revision, records, &current, time)).await
+    queries::calculate(move |_| CachedPolicy::new(revision, records, &current, time)).await
 }
 
 /// The name of the trial that was open at an earlier revision. The archive does not know it.

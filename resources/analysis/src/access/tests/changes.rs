@@ -12,11 +12,11 @@ fn forward(port: u16, to: &str) -> String {
 }
 
 #[track_caller]
-fn check(before: &Tracer, after: &Tracer, expected: &str) {
+fn check(before: &PreparedPolicy, after: &PreparedPolicy, expected: &str) {
     check_lines(lines(before, after), expected);
 }
 
-fn lines(before: &Tracer, after: &Tracer) -> impl Iterator<Item = String> {
+fn lines(before: &PreparedPolicy, after: &PreparedPolicy) -> impl Iterator<Item = String> {
     let scope = ChangeScope {
         hosts: Some(["h1".to_owned()].into()),
         inventories: [("h1".to_owned(), inventory(before.network("h1").unwrap().without_own_nat()))].into(),

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::*;
 use crate::evaluator::tests::objects;
-use crate::tracer::{Member, Tracer};
+use crate::tracer::{Member, PreparedPolicy};
 
 mod changes;
 mod random;
@@ -70,7 +70,7 @@ fn inventory(network: HostNetwork) -> Inventory {
 }
 
 /// The hosts are h1, h2 and so on.
-fn cluster(policy: &str, networks: impl IntoIterator<Item = HostNetwork>) -> Tracer {
+fn cluster(policy: &str, networks: impl IntoIterator<Item = HostNetwork>) -> PreparedPolicy {
     let always_open = AlwaysOpen::for_node([6443].into(), [].into());
     let member = |(network, number): (HostNetwork, usize)| Member {
         name: format!("h{number}"),
@@ -82,11 +82,15 @@ fn cluster(policy: &str, networks: impl IntoIterator<Item = HostNetwork>) -> Tra
     let mut stored = objects(policy);
     stored.extend(protection::policies());
     stored.iter_mut().for_each(|object| object.set_defaults());
-    Tracer::new(stored, &ReportedAddresses::default(), networks.into_iter().zip(1..).map(member).collect())
+    PreparedPolicy::new(
+        stored,
+        &ReportedAddresses::default(),
+        networks.into_iter().zip(1..).map(member).collect(),
+    )
 }
 
-fn with(tracer: &Tracer, policy: &str) -> Tracer {
-    tracer.with_changes(objects(policy).into_iter().map(|object| (object.key(), Some(object))).collect())
+fn with(prepared: &PreparedPolicy, policy: &str) -> PreparedPolicy {
+    prepared.with_changes(objects(policy).into_iter().map(|object| (object.key(), Some(object))).collect())
 }
 
 fn target_text(target: &Target) -> String {

@@ -43,9 +43,9 @@ struct Oracle {
 }
 
 impl Oracle {
-    fn new(tracer: &Tracer) -> Oracle {
-        let network = tracer.network("h1").unwrap().clone();
-        Oracle { evaluator: tracer.evaluator_in("h1", &network).with_kernel_forwarding(), network }
+    fn new(policy: &PreparedPolicy) -> Oracle {
+        let network = policy.network("h1").unwrap().clone();
+        Oracle { evaluator: policy.evaluator_in("h1", &network).with_kernel_forwarding(), network }
     }
 
     /// The packet after NAT and routing.
@@ -166,7 +166,7 @@ fn search_for_hidden_rules_ends_within_its_limit_with_untracked_policy() {
     assert_eq!(rules.filter(|rule| rule.is_hidden).count(), 9);
 }
 
-fn states(seed: u32) -> [Tracer; 2] {
+fn states(seed: u32) -> [PreparedPolicy; 2] {
     let route = |to, interface| json!({"table": 254, "to": to, "interfaces": [interface]});
     let network = json!({
         "interfaces": {"eth0": {"addresses": ["10.0.0.1/32", "fd00::1/64"]}, "eth1": {"addresses": ["10.0.0.6/32"]}, "cali1": {}},
@@ -185,7 +185,7 @@ fn states(seed: u32) -> [Tracer; 2] {
     let mut random = RandomPolicy::new(seed);
     let stored = random.cluster();
     let changes = random.changes(&stored);
-    let base = Tracer::new(stored, &ReportedAddresses::default(), vec![member]);
+    let base = PreparedPolicy::new(stored, &ReportedAddresses::default(), vec![member]);
 
     [with(&base, nat(seed)), with(&base.with_changes(changes), nat(seed + seed % 2))]
 }

@@ -24,7 +24,7 @@ fn fleet_change(count: u8, policy: &str) -> (AccessChange, usize) {
     with_steps(|may_continue| AccessChange::new(&before, &after, &ChangeScope::default(), may_continue))
 }
 
-fn table_steps(policy: &Tracer) -> usize {
+fn table_steps(policy: &PreparedPolicy) -> usize {
     let (table, steps) = with_steps(|may_continue| AccessTable::new(policy, "h1", None, may_continue));
     assert!(!table.unknown.contains(&Unknown::LimitReached));
     steps

@@ -14,7 +14,7 @@ use super::random::RandomPolicy;
 use super::*;
 use crate::coverage::tests::with_objects;
 use crate::exposure::{Detail, Exposure, Inventory, Service};
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 
 const SEEDS: u32 = 400;
 
@@ -26,11 +26,11 @@ fn port_is_open_if_the_evaluator_allows_any_packet_to_it() {
         let mut interfaces = host().interfaces;
         interfaces.retain(|name, _| name == "eth0" || (name == "eth1" && seed % 2 == 0));
         let mut coverage = with_objects(&objects, &interfaces);
-        let tracer = Tracer::new(objects, &ReportedAddresses::default(), Vec::new());
-        let evaluator = tracer.evaluator_with("h1", interfaces.clone(), BTreeMap::new());
+        let policy = PreparedPolicy::new(objects, &ReportedAddresses::default(), Vec::new());
+        let evaluator = policy.evaluator_with("h1", interfaces.clone(), BTreeMap::new());
         coverage.ignores_ipv6 = !evaluator.filters_ipv6();
 
-        let mut exposure = Exposure::of_ports(&tracer, "h1", &services(seed), Detail::WithoutRules);
+        let mut exposure = Exposure::of_ports(&policy, "h1", &services(seed), Detail::WithoutRules);
         exposure.add_gaps(&coverage.state());
 
         for service in exposure.services.iter().filter(|service| !service.is_open) {
@@ -63,9 +63,9 @@ fn each_packet_agrees_with_the_openings_of_its_port() {
     let inventory = Inventory::new(serde_json::from_value(network).unwrap(), listeners, BTreeMap::new());
     let mut compared = BTreeSet::new();
     for seed in 0..SEEDS {
-        let tracer = Tracer::new(cluster(seed), &ReportedAddresses::default(), Vec::new());
-        let evaluator = tracer.evaluator_in("h1", &inventory.network).without_blocks();
-        for service in Exposure::new(&tracer, "h1", &inventory, Detail::WithoutRules).services {
+        let policy = PreparedPolicy::new(cluster(seed), &ReportedAddresses::default(), Vec::new());
+        let evaluator = policy.evaluator_in("h1", &inventory.network).without_blocks();
+        for service in Exposure::new(&policy, "h1", &inventory, Detail::WithoutRules).services {
             for packet in packets(&service, "eth0") {
                 let open =
                     service.open_on.iter().find(|open| (open.ip_version == 4) == packet.source.is_ipv4());
@@ -151,9 +151,9 @@ fn untracked_deny_does_not_close_a_port_for_the_source_port_of_a_failsafe() {
     );
     let from_dns = packet("eth0 > host: 17 10.0.0.9:53 > 10.0.0.1:80");
     assert_eq!(Evaluator::new(host(), &objects).verdict(&from_dns), Verdict::Allow);
-    let tracer = Tracer::new(objects, &ReportedAddresses::default(), Vec::new());
+    let policy = PreparedPolicy::new(objects, &ReportedAddresses::default(), Vec::new());
     let service = Service { protocol: UDP, port: 80, ..Service::default() };
-    assert!(Exposure::of_ports(&tracer, "h1", &[service], Detail::WithoutRules).services[0].is_open);
+    assert!(Exposure::of_ports(&policy, "h1", &[service], Detail::WithoutRules).services[0].is_open);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use appliance_resources::ReportedAddresses;
 
 use super::*;
 use crate::impact::RuleImpact;
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 
 /// A set with the label `role: app<number>`. No other set has its networks.
 fn set(number: usize, networks: usize) -> AnyResource {
@@ -45,7 +45,7 @@ fn impact_of_many_selectors_for_a_large_set_is_complete() {
         "GlobalNetworkPolicy | name: apps | order: 1, ingress: [{}]",
         (0..100).map(rule).collect::<String>()
     );
-    let before = Tracer::new(stored, &ReportedAddresses::default(), Vec::new());
+    let before = PreparedPolicy::new(stored, &ReportedAddresses::default(), Vec::new());
     let after = before
         .with_changes(objects(&policy).into_iter().map(|policy| (policy.key(), Some(policy))).collect());
     let impact = RuleImpact::new(&before, &after, &|| true).unwrap();

@@ -19,7 +19,7 @@ use appliance_resources::{AnyResource, Kind, Rule};
 
 use super::denial::{Denial, Obstacle};
 use crate::remedy::{Remedy, RemedyKind};
-use crate::tracer::{PacketAt, Tracer};
+use crate::tracer::{PacketAt, PreparedPolicy};
 use crate::traffic::Places;
 use crate::traffic::flow::{has_no_ports, service};
 
@@ -45,7 +45,7 @@ pub(super) enum YamlDenial {
     Overrule,
 }
 
-pub(super) fn against(denial: &Denial<'_>, state: &Tracer, yaml: YamlDenial) -> Vec<Candidate> {
+pub(super) fn against(denial: &Denial<'_>, state: &PreparedPolicy, yaml: YamlDenial) -> Vec<Candidate> {
     let allows = |stage: Stage| {
         if stage == Stage::Input && is_forwarded_for_others(state, denial.at) {
             return Vec::new();
@@ -70,7 +70,7 @@ pub(super) fn against(denial: &Denial<'_>, state: &Tracer, yaml: YamlDenial) -> 
 }
 
 /// Whether the packet has missed a port forward. An `allow` would then open the host's own port, and not lead to the forward's target.
-fn is_forwarded_for_others(state: &Tracer, PacketAt { host, packet }: &PacketAt) -> bool {
+fn is_forwarded_for_others(state: &PreparedPolicy, PacketAt { host, packet }: &PacketAt) -> bool {
     let nat = state.own_nat_of(host);
     let server = packet.destination;
     let mut forwards = nat
@@ -135,7 +135,7 @@ fn allow(rule: RuleSpec) -> Candidate {
 /// The rules for exactly this client, server and port. They name the address of a service that the client has dialled, so they also
 /// hold for its other pods.
 fn missing_rules(
-    state: &Tracer,
+    state: &PreparedPolicy,
     PacketAt { host, packet }: &PacketAt,
     stage: Stage,
 ) -> Option<Vec<RuleSpec>> {
@@ -194,7 +194,7 @@ struct Peer {
 
 /// How `allow` can name the other end for a host. The name of a host does not stand for each of its addresses.
 fn peers(
-    state: &Tracer,
+    state: &PreparedPolicy,
     places: &Places<'_>,
     host: &str,
     address: IpAddr,
@@ -212,7 +212,7 @@ fn peers(
 }
 
 /// How `allow` names the endpoint of a host: by the host, or else by its labels.
-fn own_name(state: &Tracer, host: &str) -> Option<String> {
+fn own_name(state: &PreparedPolicy, host: &str) -> Option<String> {
     let mut from_yaml = state.of_kind(Kind::HostEndpoint).filter(|object| {
         matches!(object, AnyResource::HostEndpoint(endpoint) if endpoint.spec.node == host && !endpoint.is_protected())
     });

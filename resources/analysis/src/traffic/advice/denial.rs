@@ -7,7 +7,7 @@ use appliance_resources::packet::stage::Stage;
 use appliance_resources::rule::verdict::Verdict;
 
 use crate::evaluator::{Reason, StageTrace, Steps};
-use crate::tracer::{PacketAt, Tracer};
+use crate::tracer::{PacketAt, PreparedPolicy};
 
 /// A command has an effect on a connection if its first denial differs afterwards.
 #[derive(PartialEq)]
@@ -30,7 +30,7 @@ pub(super) enum Obstacle {
 
 impl<'p> Denial<'p> {
     /// `None` if all packets pass. The state must know their hosts.
-    pub(super) fn first(state: &Tracer, packets: &'p [PacketAt]) -> Option<Denial<'p>> {
+    pub(super) fn first(state: &PreparedPolicy, packets: &'p [PacketAt]) -> Option<Denial<'p>> {
         for at in packets {
             let connection = state.evaluator(&at.host).connection(&at.packet, Steps::OnlyMatches);
             if connection.verdict() == Verdict::Deny {
@@ -44,7 +44,7 @@ impl<'p> Denial<'p> {
 }
 
 impl Obstacle {
-    fn of(trace: &StageTrace<'_>, state: &Tracer, at: &PacketAt) -> Obstacle {
+    fn of(trace: &StageTrace<'_>, state: &PreparedPolicy, at: &PacketAt) -> Obstacle {
         match trace.reason {
             Reason::Blocked(_) => widest_block(state, at).map_or(Obstacle::Other, Obstacle::Block),
             Reason::Rule => trace
@@ -61,7 +61,7 @@ impl Obstacle {
 }
 
 /// `unblock` fails for an address that a list or a wider network still blocks, so those must go first. A list has no prefix length.
-fn widest_block(state: &Tracer, at: &PacketAt) -> Option<ResourceKey> {
+fn widest_block(state: &PreparedPolicy, at: &PacketAt) -> Option<ResourceKey> {
     let prefix_length =
         |set: &&ResourceKey| state.object(set).and_then(single_net).map(|net| net.prefix_len());
 

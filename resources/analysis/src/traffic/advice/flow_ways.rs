@@ -8,21 +8,21 @@ use appliance_resources::packet::{CLIENT_PORT, ICMP, ICMP_V6, IcmpMessage, Messa
 use appliance_resources::rule::verdict::Verdict;
 
 use crate::evaluator::Steps;
-use crate::tracer::{PacketAt, Peer, Question, Tracer};
+use crate::tracer::{PacketAt, Peer, PreparedPolicy, Question};
 use crate::traffic::flow::{Decision, Direction, Flow, Key};
 
 /// Upper limit for the addresses and ports of Kubernetes services that are tried for one flow.
 const SERVICE_PORTS_MAX: usize = 8;
 
 /// The way of a denied flow from its host on. It is empty if the way is not known.
-pub fn flow_way(state: &Tracer, flow: &Flow) -> Vec<PacketAt> {
+pub fn flow_way(state: &PreparedPolicy, flow: &Flow) -> Vec<PacketAt> {
     let way = state.has_host(&flow.host).then(|| denied_way(state, flow)).flatten();
 
     way.unwrap_or_default()
 }
 
 /// The most probable way on which the host of a flow denies it, from that host on. The state must know the host.
-pub(super) fn denied_way(state: &Tracer, flow: &Flow) -> Option<Vec<PacketAt>> {
+pub(super) fn denied_way(state: &PreparedPolicy, flow: &Flow) -> Option<Vec<PacketAt>> {
     let denial = |way: &Vec<PacketAt>| {
         let evaluation =
             state.evaluator(&flow.host).connection(&way.first()?.packet, Steps::OnlyMatches).request;
@@ -112,7 +112,7 @@ fn at_own_address(network: &HostNetwork, arriving: &[&str], key: Key, port: u16)
     links.into_iter().map(|(_, net)| Key { destination: net.addr(), port, ..key }).find(leads_to_server)
 }
 
-pub(super) fn routed_ways(state: &Tracer, flow: &Flow, key: Key) -> Vec<Vec<PacketAt>> {
+pub(super) fn routed_ways(state: &PreparedPolicy, flow: &Flow, key: Key) -> Vec<Vec<PacketAt>> {
     let message = message(key);
     let Ok(mut question) = Question::new(&message.client(key.source), &message.server(key.destination))
     else {

@@ -6,7 +6,7 @@ use appliance_resources::AnyResource;
 use super::denial::Denial;
 use super::flow_ways::routed_ways;
 use crate::remedy::{Remedy, RemedyKind};
-use crate::tracer::{PacketAt, Tracer};
+use crate::tracer::{PacketAt, PreparedPolicy};
 use crate::traffic::flow::Flow;
 
 /// A removed NatPolicy, with the way that a flow has taken through it.
@@ -16,7 +16,11 @@ pub(super) struct LostNat<'a> {
 }
 
 impl<'a> LostNat<'a> {
-    pub(super) fn find(before: &'a Tracer, after: &Tracer, flow: &Flow) -> Option<LostNat<'a>> {
+    pub(super) fn find(
+        before: &'a PreparedPolicy,
+        after: &PreparedPolicy,
+        flow: &Flow,
+    ) -> Option<LostNat<'a>> {
         if !before.has_host(&flow.host) {
             return None;
         }
@@ -30,7 +34,7 @@ impl<'a> LostNat<'a> {
     }
 
     /// The command that adds it again, unless something else denies the flow too.
-    pub(super) fn remedy(&self, after: &Tracer) -> Option<Remedy> {
+    pub(super) fn remedy(&self, after: &PreparedPolicy) -> Option<Remedy> {
         let restored = after.with_changes([(self.policy.key(), Some(self.policy.clone()))].into());
         if Denial::first(&restored, &self.way).is_some() {
             return None;

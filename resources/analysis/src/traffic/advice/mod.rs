@@ -29,7 +29,7 @@ use super::flow::{Flow, Outcome};
 use super::names::Names;
 use crate::evaluator::Changes;
 use crate::remedy::Remedy;
-use crate::tracer::{Answer, PacketAt, Question, Tracer};
+use crate::tracer::{Answer, PacketAt, PreparedPolicy, Question};
 
 /// Upper limit for the commands that admit one connection.
 const COMMANDS_MAX: usize = 6;
@@ -42,8 +42,8 @@ const TESTS_MIN: usize = 32;
 
 /// Gives advice for the connections of one response. They share a limited number of tests, so the important ones must come first.
 pub struct Adviser<'a> {
-    state: &'a Tracer,
-    after_observation: OnceCell<Tracer>,
+    state: &'a PreparedPolicy,
+    after_observation: OnceCell<PreparedPolicy>,
     local_rules: BTreeMap<String, Changes>,
     tests_left: Cell<usize>,
     may_continue: &'a dyn Fn() -> bool,
@@ -51,7 +51,7 @@ pub struct Adviser<'a> {
 
 impl<'a> Adviser<'a> {
     /// `state` is the policy that denies the connections. It need not be stored.
-    pub fn new(state: &'a Tracer, may_continue: &'a dyn Fn() -> bool) -> Adviser<'a> {
+    pub fn new(state: &'a PreparedPolicy, may_continue: &'a dyn Fn() -> bool) -> Adviser<'a> {
         let objects = state.objects().all().count().max(1);
 
         Adviser {
@@ -94,7 +94,7 @@ impl<'a> Adviser<'a> {
     }
 
     /// The same for a flow that has worked in the state `before`.
-    pub fn for_stopped_flow(&self, flow: &Flow, before: &Tracer) -> Option<Remedy> {
+    pub fn for_stopped_flow(&self, flow: &Flow, before: &PreparedPolicy) -> Option<Remedy> {
         match LostNat::find(before, self.state, flow) {
             Some(lost) => lost.remedy(self.state),
             None => self.for_denied_flow(flow, YamlDenial::Overrule),
@@ -116,7 +116,7 @@ impl<'a> Adviser<'a> {
     }
 
     /// The policy after a wider `allow` that the caller has chosen, so that the caller can test it.
-    pub fn state_after(&self, allow: &Remedy) -> Option<Tracer> {
+    pub fn state_after(&self, allow: &Remedy) -> Option<PreparedPolicy> {
         self.plan(
             self.state,
             &CommandSpec { allow: allow.rule.as_deref().cloned(), ..CommandSpec::default() },
@@ -135,7 +135,7 @@ impl<'a> Adviser<'a> {
         }
     }
 
-    fn for_packets(&self, state: &Tracer, packets: &[PacketAt], yaml: YamlDenial) -> Option<Remedy> {
+    fn for_packets(&self, state: &PreparedPolicy, packets: &[PacketAt], yaml: YamlDenial) -> Option<Remedy> {
         let mut commands = Vec::new();
         let mut changed = None;
         while let Some(denial) = self.first_denial(changed.as_ref().unwrap_or(state), packets) {
@@ -156,10 +156,10 @@ impl<'a> Adviser<'a> {
     fn remove(
         &self,
         denial: &Denial<'_>,
-        state: &Tracer,
+        state: &PreparedPolicy,
         packets: &[PacketAt],
         yaml: YamlDenial,
-    ) -> Option<(Remedy, Tracer)> {
+    ) -> Option<(Remedy, PreparedPolicy)> {
         for candidate in candidates::against(denial, state, yaml) {
             if let Some(after) = self.plan(state, &candidate.spec)
                 && self.first_denial(&after, packets).as_ref() != Some(denial)
@@ -177,10 +177,10 @@ impl<'a> Adviser<'a> {
         &self,
         plain: &Candidate,
         at: &PacketAt,
-        state: &Tracer,
-        after: &Tracer,
-    ) -> Option<(Remedy, Tracer)> {
-        let stop = |state: &Tracer| state.foreign_drop(&at.host, &at.packet);
+        state: &PreparedPolicy,
+        after: &PreparedPolicy,
+    ) -> Option<(Remedy, PreparedPolicy)> {
+        let stop = |state: &PreparedPolicy| state.foreign_drop(&at.host, &at.packet);
         stop(after).filter(ForeignDrop::is_policy_of_docker)?;
 
         let candidate = plain.with_past_docker()?;
@@ -189,7 +189,7 @@ impl<'a> Adviser<'a> {
     }
 
     /// Uses up one test.
-    fn plan(&self, state: &Tracer, spec: &CommandSpec) -> Option<Tracer> {
+    fn plan(&self, state: &PreparedPolicy, spec: &CommandSpec) -> Option<PreparedPolicy> {
         if !self.may_test() {
             return None;
         }
@@ -197,7 +197,7 @@ impl<'a> Adviser<'a> {
         planning::state_after(state, spec)
     }
 
-    fn first_denial<'p>(&self, state: &Tracer, packets: &'p [PacketAt]) -> Option<Denial<'p>> {
+    fn first_denial<'p>(&self, state: &PreparedPolicy, packets: &'p [PacketAt]) -> Option<Denial<'p>> {
         if self.local_rules.is_empty() {
             Denial::first(state, packets)
         } else {

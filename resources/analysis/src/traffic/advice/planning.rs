@@ -8,10 +8,10 @@ use appliance_resources::expiry::EARLIEST;
 
 use crate::evaluator::Changes;
 use crate::prepared_source::PreparedSource;
-use crate::tracer::Tracer;
+use crate::tracer::PreparedPolicy;
 
 /// The policy after a command. `None` if the planner refuses the command, or writes an invalid object.
-pub(super) fn state_after(state: &Tracer, spec: &CommandSpec) -> Option<Tracer> {
+pub(super) fn state_after(state: &PreparedPolicy, spec: &CommandSpec) -> Option<PreparedPolicy> {
     // An advised command has no end and names its hosts, so it has the same effect at any time and at any socket.
     let now = EARLIEST.into();
     let request = Request::parse(spec, Defaults { host: None, now }).ok()?;

@@ -18,7 +18,7 @@ const HOSTS: &str = "
     NatPolicy | name: redirect | selector: all(), from: [10.0.0.7], portForward: {port: 81, toPort: 8081}";
 
 /// On host a, a service address leads to its own port 7443, and port 8080 to a guest.
-fn cluster(more: &str, commands: Value) -> Tracer {
+fn cluster(more: &str, commands: Value) -> PreparedPolicy {
     let mut a = host("a", "eth0=10.0.0.1/24 eth0=fd00::1/64 cni0=10.42.0.1/24");
     let rule = |at: Value, port: u16, target: Value| json!({"table": "ip nat", "conditions": [at, {"protocols": [6]}, {"ports": [[port, port]]}], "target": target});
     let rules = json!([
@@ -28,7 +28,7 @@ fn cluster(more: &str, commands: Value) -> Tracer {
     a.network.nat = serde_json::from_value(rules).unwrap();
 
     let members = vec![a, host("b", "eth0=10.0.0.2/24")];
-    let mut state = Tracer::new(objects(&format!("{HOSTS}\n{more}")), &Default::default(), members);
+    let mut state = PreparedPolicy::new(objects(&format!("{HOSTS}\n{more}")), &Default::default(), members);
     for spec in serde_json::from_value::<Vec<_>>(commands).unwrap() {
         state = planning::state_after(&state, &spec).expect("a valid command");
     }
@@ -48,7 +48,7 @@ fn text(remedy: Option<Remedy>) -> String {
     Vec::from_iter(remedy.iter().flat_map(Remedy::commands).map(|one| one.command.as_str())).join("; ")
 }
 
-fn advice(state: &Tracer, from: &str, to: &str) -> String {
+fn advice(state: &PreparedPolicy, from: &str, to: &str) -> String {
     let halves = trace(&Adviser::new(state, &|| true), from, to).halves;
 
     text(halves.into_iter().find(|half| half.verdict == Verdict::Deny).expect("a denial").advice)
@@ -88,7 +88,7 @@ fn flow_to_a_pod_gets_a_rule_only_for_the_one_balancer_that_leads_there() {
         a.network.has_kubernetes_rules = true;
 
         let closed = HOSTS.replace("appliance/host: a}", "appliance/host: a, appliance/forward: closed}");
-        let state = Tracer::new(objects(&closed), &Default::default(), vec![a]);
+        let state = PreparedPolicy::new(objects(&closed), &Default::default(), vec![a]);
 
         let question = Question::new("10.0.0.9", "10.0.0.200:443").unwrap();
         let packet = &state.ways(&question)[0][0].packet;

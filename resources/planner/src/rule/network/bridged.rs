@@ -9,7 +9,7 @@ use appliance_resources::{Action, Message};
 use ipnet::IpNet;
 
 use super::{Host, NetworkCheck, overlaps};
-use crate::plan::Plan;
+use crate::plan::ObjectPlan;
 use crate::ports::Ports;
 use crate::rule::id::RuleId;
 use crate::text::{NAMED_MAX, first_names};
@@ -31,7 +31,7 @@ impl NetworkCheck<'_> {
     }
 
     /// Warns if the rule is meant for a bridge whose packets do not meet it.
-    pub(super) fn unfiltered_bridges(&self, id: &RuleId, plan: &mut Plan) {
+    pub(super) fn unfiltered_bridges(&self, id: &RuleId, plan: &mut ObjectPlan) {
         let allows_all = id.action == Action::Allow && id.ports == Ports::Any && id.other.is_anywhere();
         let ends = self.ends_of(id);
         if allows_all || (id.action == Action::Allow && !ends.names_both_ends()) {

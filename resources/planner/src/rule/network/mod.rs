@@ -26,7 +26,7 @@ use crate::facts::OwnHost;
 use crate::fleet::Fleet;
 use crate::forward_policies;
 use crate::peers::Peers;
-use crate::plan::Plan;
+use crate::plan::ObjectPlan;
 use crate::ports::Ports;
 use crate::source::{PlanError, Source, in_force};
 use crate::text::{NAMED_MAX, command, first_names};
@@ -88,7 +88,7 @@ impl<'a> NetworkCheck<'a> {
         Ok(check)
     }
 
-    pub(super) fn run(&self, plan: &mut Plan) {
+    pub(super) fn run(&self, plan: &mut ObjectPlan) {
         let Some(id) = self.ids.first() else { return };
         if id.action == Action::Allow {
             self.other_firewalls(plan);
@@ -123,7 +123,7 @@ impl<'a> NetworkCheck<'a> {
         self.translated_ports(plan);
     }
 
-    pub(super) fn forward_policies(&self, fleet: &Fleet<'_>, plan: &mut Plan) -> Result<(), PlanError> {
+    pub(super) fn forward_policies(&self, fleet: &Fleet<'_>, plan: &mut ObjectPlan) -> Result<(), PlanError> {
         let arriving =
             self.ids.iter().filter(|id| id.direction == PolicyType::Ingress && id.action == Action::Allow);
         let keys = Vec::from_iter(arriving.take(COMPARED_MAX).map(RuleId::key));
@@ -137,7 +137,11 @@ impl<'a> NetworkCheck<'a> {
     }
 
     /// Warns of the pods that pass a `deny`, because an older version has protected their host.
-    pub(super) fn unfiltered_pods(&self, source: &dyn Source, plan: &mut Plan) -> Result<(), PlanError> {
+    pub(super) fn unfiltered_pods(
+        &self,
+        source: &dyn Source,
+        plan: &mut ObjectPlan,
+    ) -> Result<(), PlanError> {
         if self.ids.iter().all(|id| id.action != Action::Deny || id.forward.is_some()) {
             return Ok(());
         }
@@ -160,7 +164,7 @@ impl<'a> NetworkCheck<'a> {
     }
 
     /// All hosts get a rule that names its servers by address, but it concerns only those that have the address.
-    fn other_firewalls(&self, plan: &mut Plan) {
+    fn other_firewalls(&self, plan: &mut ObjectPlan) {
         let named = &self.ends.own.nets;
         let is_meant =
             |host: &&Host<'_>| named.is_empty() || named.iter().any(|net| host.has_address_in(*net));
@@ -182,7 +186,7 @@ impl<'a> NetworkCheck<'a> {
         }
     }
 
-    fn services_for_guests(&self, id: &RuleId, plan: &mut Plan) {
+    fn services_for_guests(&self, id: &RuleId, plan: &mut ObjectPlan) {
         let is_denied =
             |(protocol, port): &(u8, u16)| self.ids.iter().any(|id| id.ports.has_number(*protocol, *port));
         if id.ports != Ports::Any && !BRIDGE_SERVICES.iter().any(is_denied) {
@@ -205,7 +209,7 @@ impl<'a> NetworkCheck<'a> {
         }
     }
 
-    fn interface(&self, id: &RuleId, pattern: &str, plan: &mut Plan) {
+    fn interface(&self, id: &RuleId, pattern: &str, plan: &mut ObjectPlan) {
         if pattern == LOOPBACK && self.hosts.iter().any(|host| host.scope.is_some()) {
             plan.warn(
                 WarningReason::NoMatch,
@@ -268,7 +272,7 @@ impl<'a> NetworkCheck<'a> {
         }
     }
 
-    fn forwarding(&self, id: &RuleId, plan: &mut Plan) {
+    fn forwarding(&self, id: &RuleId, plan: &mut ObjectPlan) {
         let nets = || self.ends.other.nets.iter().chain(&self.ends.forwarded_to.nets);
         let forwards = |network: &HostNetwork| match nets().next() {
             Some(_) => nets().any(|net| network.forwards(net.addr())),
@@ -301,7 +305,7 @@ impl<'a> NetworkCheck<'a> {
     }
 
     /// A host does not forward its own connections. Another host of the rule may forward them.
-    fn forwarded_ends(&self, id: &RuleId, plan: &mut Plan) {
+    fn forwarded_ends(&self, id: &RuleId, plan: &mut ObjectPlan) {
         let ([host], Some(Forward { to, out_on })) = (&self.hosts[..], &id.forward) else { return };
         let own_part = |peers: &Peers| {
             if peers.names.contains(host.name) {
@@ -335,7 +339,7 @@ impl<'a> NetworkCheck<'a> {
     }
 
     /// Checks an address that stands for the hosts that enforce the rule.
-    fn own_address(&self, id: &RuleId, net: IpNet, plan: &mut Plan) {
+    fn own_address(&self, id: &RuleId, net: IpNet, plan: &mut ObjectPlan) {
         let text = net_text(&net);
         let mut is_known = false;
         for host in &self.hosts {
@@ -391,7 +395,14 @@ impl<'a> NetworkCheck<'a> {
     }
 
     /// Linux accepts the packets for each of its addresses at each interface.
-    fn other_interfaces(&self, id: &RuleId, net: IpNet, host: &Host<'_>, interface: &str, plan: &mut Plan) {
+    fn other_interfaces(
+        &self,
+        id: &RuleId,
+        net: IpNet,
+        host: &Host<'_>,
+        interface: &str,
+        plan: &mut ObjectPlan,
+    ) {
         if id.action != Action::Allow
             || id.direction != PolicyType::Ingress
             || !id.is_for_everybody()

@@ -13,7 +13,7 @@ use ipnet::IpNet;
 
 use super::{COMPARED_MAX, Host, NetworkCheck, overlaps};
 use crate::peers::Peers;
-use crate::plan::Plan;
+use crate::plan::ObjectPlan;
 use crate::ports::Ports;
 use crate::rule::id::RuleId;
 use crate::source::{PlanError, Source, in_force};
@@ -21,7 +21,7 @@ use crate::text::{NAMED_MAX, first_names};
 
 impl NetworkCheck<'_> {
     /// Checks the rules for incoming or forwarded connections.
-    pub(super) fn translated_ports(&self, plan: &mut Plan) {
+    pub(super) fn translated_ports(&self, plan: &mut ObjectPlan) {
         for id in self.ids.iter().take(COMPARED_MAX) {
             let check = |host| match id.forward {
                 Some(_) => self.before_translation(id, host),
@@ -69,7 +69,7 @@ impl NetworkCheck<'_> {
     pub(in crate::rule) fn open_services(
         &self,
         source: &dyn Source,
-        plan: &mut Plan,
+        plan: &mut ObjectPlan,
     ) -> Result<(), PlanError> {
         let is_plain = |id: &&RuleId| {
             id.action == Action::Deny
@@ -174,7 +174,7 @@ impl NetworkCheck<'_> {
     }
 
     /// A mistyped `--address` would leave a service open, or closed, without a word.
-    fn unknown_addresses(&self, plan: &mut Plan) {
+    fn unknown_addresses(&self, plan: &mut ObjectPlan) {
         let Some(id) = self.ids.first().filter(|_| self.knows_all && !self.hosts.is_empty()) else { return };
         let is_unknown = |net: &&IpNet| !self.hosts.iter().any(|host| host.receives(**net));
 
