@@ -49,6 +49,8 @@ mod commands;
 mod completion;
 mod config;
 mod console;
+mod dashboard;
+mod dispatch;
 mod duration;
 mod enforcement;
 mod environment;
@@ -176,7 +178,7 @@ fn execute(args: Args, env: &mut Environment) -> u8 {
         Some(Command::Test(_)) => Some("test"),
         _ => None,
     });
-    let status = dispatch(args, env);
+    let status = start(args, env);
     env.console.print_warnings();
     env.console.print_missing();
     env.console.print_way_back();
@@ -209,7 +211,7 @@ fn failure_code(command: Option<&str>) -> u8 {
     if matches!(command, Some("diff" | "trace" | "test")) { 2 } else { 1 }
 }
 
-fn dispatch(args: Args, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+fn start(args: Args, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     logging::start(args.log_level())?;
     let Some(command) = args.command else {
         let screen = env.console.screen().unwrap_or(views::screen::Screen::PLAIN);
@@ -229,5 +231,5 @@ fn dispatch(args: Args, env: &mut Environment) -> Result<ExitStatus, CommandErro
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime =
         runtime.map_err(|error| CommandError::from(format!("cannot start the async runtime: {error}")))?;
-    runtime.block_on(commands::run(command, env))
+    runtime.block_on(dispatch::run(command, env))
 }

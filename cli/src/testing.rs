@@ -7,7 +7,7 @@ use clap::{CommandFactory, FromArgMatches};
 use time::OffsetDateTime;
 
 use crate::args::Calicoctl;
-use crate::commands;
+use crate::dispatch;
 use crate::environment::Environment;
 use crate::environment::offline::Offline;
 use crate::exit::ExitStatus;
@@ -52,7 +52,7 @@ pub async fn run(socket: &Path, line: &str, input: &str, now: OffsetDateTime) ->
     let mut args = parsed.unwrap_or_else(|error| panic!("{line}: {error}")).args;
     args.connection.socket = Some(socket.to_owned());
     let mut env = Environment::captured(&args, input, OFFLINE, now);
-    let result = commands::run(args.command.expect("a command"), &mut env).await;
+    let result = dispatch::run(args.command.expect("a command"), &mut env).await;
     env.console.print_warnings();
     if let Err(error) = &result {
         env.console.err(&error.message);

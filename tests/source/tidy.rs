@@ -182,7 +182,7 @@ fn release_profile_leaves_out_the_injected_faults() {
 
 #[test]
 fn web_page_has_the_checks_of_the_api() {
-    let script = read(&root().join("cli/src/commands/dashboard/page/format.js"));
+    let script = read(&root().join("cli/src/dashboard/page/format.js"));
     let (_, rest) = script.split_once("CHECK = Object.freeze({\n").expect("the table of checks");
     let (table, _) = rest.split_once('}').expect("the end of the table");
     for line in table.lines() {

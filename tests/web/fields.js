@@ -5,7 +5,7 @@ const { readFileSync } = require('node:fs');
 
 const RULES = require('../data/rules.json');
 
-const [table] = readFileSync('cli/src/commands/dashboard/page/rule_form.js', 'utf8').match(/const FIELDS = \{[^}]*/);
+const [table] = readFileSync('cli/src/dashboard/page/rule_form.js', 'utf8').match(/const FIELDS = \{[^}]*/);
 const fields = RULES.flatMap(Object.values).flatMap(Object.keys);
 
 for (const name of fields) assert.ok(table.includes(` ${name}:`), `FIELDS in rule_form.js lacks ${name}`);

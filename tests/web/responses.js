@@ -5,7 +5,7 @@
 const assert = require('node:assert/strict');
 const { appendFileSync, readFileSync } = require('node:fs');
 
-const PAGE = 'cli/src/commands/dashboard/page';
+const PAGE = 'cli/src/dashboard/page';
 const { RESPONSES } = process.env;
 
 /**

@@ -6,7 +6,7 @@ use appliance_resources::message::Flag;
 use crate::args::Command;
 
 /// The flags that a hint for this command must not advise.
-pub(super) fn lacking_flags(command: &Command) -> &'static [Flag] {
+pub(crate) fn lacking_flags(command: &Command) -> &'static [Flag] {
     match command {
         Command::Allow(_) | Command::Deny(_) | Command::Block(_) | Command::Unblock(_) => &[Flag::Now],
         Command::Undo(_) | Command::Rollback(_) => &[Flag::Local],

@@ -25,7 +25,7 @@ struct Version {
     revision: Option<Revision>,
 }
 
-pub(super) async fn run(args: &Blame, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+pub(crate) async fn run(args: &Blame, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let Subject::Object(target) = parse_subject(&args.words, args.namespace.as_deref())? else {
         return Err("blame needs a kind and a name".into());
     };

@@ -5,7 +5,7 @@ use crate::completion;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 
-pub(super) fn run(args: &Completion, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+pub(crate) fn run(args: &Completion, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let script = completion::script(&args.shell.to_string(), &["appliance", "calicoctl"])
         .ok_or("this shell is not supported")?;
     env.console.out(&script);

@@ -37,7 +37,7 @@ impl Deletion {
     }
 }
 
-pub(super) async fn run(args: &Delete, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+pub(crate) async fn run(args: &Delete, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let selects = args.all || args.labels.requirements().is_some();
     let deletions = match (&args.input.filename, selects) {
         (Some(_), true) => return Err("--all and -l cannot be combined with --filename".into()),

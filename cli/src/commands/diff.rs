@@ -25,9 +25,9 @@ use crate::write::writer::check_name;
 use crate::write::writer::strict;
 
 /// After this time, the difference is still correct but may be longer than necessary.
-pub(super) const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(super) async fn run(args: &Diff, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+pub(crate) async fn run(args: &Diff, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     match &args.from {
         Some(from) => between_revisions(from, args.to.as_deref(), env).await,
         None => with_manifests(args, env).await,

@@ -34,7 +34,7 @@ const HEADER: &str = "\
 # Lines that begin with # are ignored.
 ";
 
-pub(super) async fn run(args: &Edit, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+pub(crate) async fn run(args: &Edit, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let [word, name] = args.words.as_slice() else {
         return Err(format!("accepts 2 arg(s), received {}", args.words.len()).into());
     };

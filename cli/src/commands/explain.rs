@@ -13,7 +13,7 @@ use crate::output::wrapped_text::wrap;
 /// Columns of a description, with its indentation.
 const COLUMNS: usize = 100;
 
-pub(super) fn run(args: &Explain, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+pub(crate) fn run(args: &Explain, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let (word, path) = args.field.split_once('.').unwrap_or((&args.field, ""));
     let kind = kind(word)?;
     let definition = field_names::find(kind, path)?;

@@ -38,7 +38,7 @@ enum Age {
     Unknown,
 }
 
-pub(super) async fn run(args: &History, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+pub(crate) async fn run(args: &History, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let format = Format::parse(&args.output)?;
     let is_table = matches!(format, Format::Table | Format::Wide);
     if let [word] = &args.words[..]

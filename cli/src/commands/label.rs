@@ -48,7 +48,7 @@ struct Labelled {
     change: Change,
 }
 
-pub(super) async fn run(args: &Label, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+pub(crate) async fn run(args: &Label, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let request = Request::parse(args, env).await?;
     let client = env.client()?;
 

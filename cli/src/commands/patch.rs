@@ -27,7 +27,7 @@ use crate::write::change::Change;
 use crate::write::gate::{self, Objects};
 use crate::write::writer::{self, WriteError, Writer};
 
-pub(super) async fn run(args: &Patch, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+pub(crate) async fn run(args: &Patch, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let [kind_word, name] = args.words.as_slice() else {
         return Err(format!("accepts 2 arg(s), received {}", args.words.len()).into());
     };

@@ -26,7 +26,7 @@ const KEPT: [Kind; 3] = [Kind::Node, Kind::ClusterInformation, Kind::Trial];
 const REFUSAL_ENDPOINTS_MAX: usize = 10;
 
 /// The label selector. `None` without `--prune`.
-pub(super) fn labels(flags: &PruneFlags) -> Result<Option<String>, CommandError> {
+pub(crate) fn labels(flags: &PruneFlags) -> Result<Option<String>, CommandError> {
     match (flags.prune, flags.labels.requirements()) {
         (false, None) => Ok(None),
         (false, Some(_)) => Err("--selector needs --prune".into()),
@@ -45,7 +45,7 @@ fn requires_label(labels: &str) -> bool {
     outside.split(',').any(|one| !one.trim().is_empty() && !one.contains('!') && !one.contains(" notin"))
 }
 
-pub(super) async fn apply(
+pub(crate) async fn apply(
     args: &Apply,
     labels: &str,
     env: &mut Environment,

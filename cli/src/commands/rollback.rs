@@ -40,7 +40,7 @@ enum Shown {
     Commands,
 }
 
-pub(super) async fn run(args: &Rollback, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+pub(crate) async fn run(args: &Rollback, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let only = args.only.iter().map(|text| parse_name(text, args)).collect::<Result<Vec<_>, _>>()?;
     let client = env.client()?;
     let revision = past::find_revision(&client, &args.revision, env).await?;
@@ -53,7 +53,7 @@ pub(super) async fn run(args: &Rollback, env: &mut Environment) -> Result<ExitSt
     .await
 }
 
-pub(super) async fn undo(args: &Undo, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+pub(crate) async fn undo(args: &Undo, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let revision = match args.revision {
         Some(ChangeNumber::Full(revision)) => revision,
         Some(short) => past::revision_of(&env.client()?, short).await?,

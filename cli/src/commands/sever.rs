@@ -10,7 +10,7 @@ use crate::exit::{CommandError, ExitStatus};
 use crate::response::decode;
 use crate::{facts, output};
 
-pub(super) async fn run(args: &Sever, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+pub(crate) async fn run(args: &Sever, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
     let parameters = if args.dry_run { "dryRun=All" } else { "" };
     let answer = client.query(Query::Severs, parameters, &json!({})).await?;

@@ -18,7 +18,7 @@ use crate::output::test_report;
 use crate::response::decode;
 use crate::write::writer::check_offline;
 
-pub(super) async fn run(args: &Test, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+pub(crate) async fn run(args: &Test, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let (cases, place) = if args.input.filename.is_some() {
         let Some(manifests) = manifest::read_without_warnings(&args.input, env)? else {
             return Ok(ExitStatus::Success);

@@ -33,7 +33,7 @@ use crate::{fleet, manifest};
 /// Upper limit for the pairs of hosts that labels stand for.
 const PAIRS_MAX: usize = 32;
 
-pub(super) async fn run(args: &Trace, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+pub(crate) async fn run(args: &Trace, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let (from, to) = ends(args)?;
     let mut spec = spec(args, env)?;
     let mut client = env.client()?;
@@ -108,7 +108,7 @@ fn ends(args: &Trace) -> Result<(String, String), CommandError> {
 }
 
 /// Replaces the name of a service by its port, because the node does not have the names of this machine.
-pub(super) fn with_port_number(to: &str, services: &Services) -> Result<String, CommandError> {
+pub(crate) fn with_port_number(to: &str, services: &Services) -> Result<String, CommandError> {
     let is_address = to.split('/').next().is_some_and(|server| server.parse::<IpAddr>().is_ok());
     let named = to
         .rsplit_once(':')
@@ -137,7 +137,7 @@ fn with_example(problem: &str) -> CommandError {
 }
 
 /// One pair for each host that a label stands for.
-pub(super) async fn pairs(
+pub(crate) async fn pairs(
     client: &Client,
     from: &str,
     to: &str,

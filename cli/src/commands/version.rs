@@ -13,7 +13,7 @@ use crate::environment::Environment;
 use crate::error::cause;
 use crate::exit::{CommandError, ExitStatus};
 
-pub(super) async fn run(args: &Version, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+pub(crate) async fn run(args: &Version, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let poll = args.poll.as_deref().map(poll_interval).transpose()?;
     env.console.out(&format!("Client Version:    v{}\n", env!("CARGO_PKG_VERSION")));
     let commit = env.commit;

@@ -1,13 +1,13 @@
 //! Errors of requests. [`cause`] turns them into calicoctl's wording, which scripts match.
 //!
 //! [`refusal`](mod@refusal) says why a node has refused an object, [`invalid_field`] words the error of one field, and [`origin`] adds the place
-//! in the user's file. [`plain_refusal`] is for the commands that need no manifest, and [`older_node`] for a node that sends no facts.
+//! in the user's file. [`plain_refusal`] is for the commands that need no manifest, and [`released`] for a node that sends no facts.
 
 pub(crate) mod invalid_field;
-mod older_node;
 pub(crate) mod origin;
 pub(crate) mod plain_refusal;
 pub(crate) mod refusal;
+mod released;
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -91,7 +91,7 @@ impl ApiError {
             status.message = format!("the node answered {code} without a reason");
         }
         if status.failure.is_none() {
-            status.failure = Some(Box::new(older_node::failure(code, &status)));
+            status.failure = Some(Box::new(released::failure(code, &status)));
         }
 
         let message = status.text();

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use appliance_analysis::impact::{RuleImpact, Traffic, VerdictChange};
 use appliance_analysis::policy_tests::CaseReport;
+use appliance_analysis::released::impact::{RuleImpact, Traffic, VerdictChange};
 use appliance_protocol::queries::impact::{Connections, Example, ImpactStatus, NodeConnections, UnknownNode};
 use appliance_protocol::queries::traffic::TrafficStatus;
 use appliance_resources::PolicyType;

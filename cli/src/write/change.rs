@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use appliance_analysis::tracer::KINDS;
+use appliance_planner::plan::{ObjectPlan, Operation};
 use appliance_resources::command::{CommandStatus, ObjectName, RuleSpec};
 use appliance_resources::packet::origin::Reference;
 use appliance_resources::{Kind, ResourceKey};
@@ -40,6 +41,24 @@ impl Change {
     /// A change that comes from no file.
     pub(crate) fn new(operation: &'static str, target: ResourceKey, object: Value) -> Change {
         Change { operation, target, object, origin: None }
+    }
+
+    /// The changes of a plan. Each requires the version that was read.
+    pub(crate) fn of_plan(plan: &ObjectPlan) -> Vec<Change> {
+        let mut changes = Vec::new();
+        for step in plan.changes() {
+            let (key, version) = (step.key.clone(), step.version.to_string());
+            changes.push(match &step.operation {
+                Operation::Put(object) if step.version == 0 => Change::new("create", key, object.to_value()),
+                Operation::Put(object) => {
+                    let mut object = object.to_value();
+                    object::set_version(&mut object, &version);
+                    Change::new("replace", key, object)
+                }
+                _ => Change::deletion(&key, Some(&version)),
+            });
+        }
+        changes
     }
 
     /// The deletion of an object, if it has this version.

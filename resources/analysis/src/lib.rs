@@ -4,7 +4,7 @@
 //! * [`tracer`] finds out whether a client can connect to a server, and which rule decides.
 //! * [`diagnosis`] follows that connection to its end, through the bans of other programs to the socket.
 //! * [`access`] has the table of who can reach what on a host, and the rows that a change of policy changes.
-//! * [`policy_tests`] runs the cases of PolicyTests, and [`impact`] lists the verdicts that a change of policy changes.
+//! * [`policy_tests`] runs the cases of PolicyTests, and [`released::impact`] lists the verdicts that a change of policy changes.
 //! * [`effects`] compares these verdicts with what a command has said, and warns of the differences.
 //! * [`coverage`] decides how well a host is protected, and [`openings`] what the policy of another store would open on it.
 //! * [`replacement`] turns the step to the policy of another store into an ordinary change.
@@ -22,11 +22,11 @@ pub mod diagnosis;
 pub mod effects;
 pub mod evaluator;
 pub mod exposure;
-pub mod impact;
 pub mod kubernetes;
 pub mod openings;
 pub mod policy_tests;
 pub mod prepared_source;
+pub mod released;
 pub mod remedy;
 pub mod replacement;
 pub mod tracer;

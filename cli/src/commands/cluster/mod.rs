@@ -3,24 +3,24 @@
 //! This file has what they share: confirmation and error messages.
 
 mod atomic_file;
-pub(super) mod ca;
-pub(super) mod credential;
-pub(super) mod feature_level;
+pub(crate) mod ca;
+pub(crate) mod credential;
+pub(crate) mod feature_level;
 mod findings;
-pub(super) mod join;
-pub(super) mod kubeconfig;
-pub(super) mod leader;
-pub(super) mod leave;
-pub(super) mod member;
-mod older_node;
-pub(super) mod ping;
-pub(super) mod recover;
+pub(crate) mod join;
+pub(crate) mod kubeconfig;
+pub(crate) mod leader;
+pub(crate) mod leave;
+pub(crate) mod member;
+pub(crate) mod ping;
+pub(crate) mod recover;
+mod released;
 mod removal;
 pub(super) mod reseed;
-pub(super) mod resume;
-pub(super) mod snapshot;
-pub(super) mod status;
-pub(super) mod token;
+pub(crate) mod resume;
+pub(crate) mod snapshot;
+pub(crate) mod status;
+pub(crate) mod token;
 
 pub(super) use crate::args::cluster as args;
 

@@ -6,7 +6,7 @@ use appliance_resources::Message;
 use serde_json::json;
 
 use super::args::{OutputFormat, Token, TokenCreate};
-use super::{administer, get, older_node, print_revocation, render, screen_for};
+use super::{administer, get, print_revocation, released, render, screen_for};
 use crate::client::route::Admin;
 use crate::commands::firewall::protect::spec_of_token;
 use crate::environment::Environment;
@@ -156,7 +156,7 @@ async fn create(args: &TokenCreate, env: &mut Environment) -> Result<ExitStatus,
 
 /// The command for the new host. It works whether or not the package has started the node there.
 pub(crate) fn join_command(issued: &IssuedToken) -> String {
-    let Some(address) = &issued.address else { return older_node::join_command(&issued.join) };
+    let Some(address) = &issued.address else { return released::join_command(&issued.join) };
 
     let name = issued.info.node_name.as_ref().map(|name| format!(" --node-name {name}"));
     format!("appliance join {address}{} --token {}", name.unwrap_or_default(), issued.token)

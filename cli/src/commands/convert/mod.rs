@@ -23,7 +23,7 @@ const VERSION: &str = "v1";
 /// The fields of an object in this version.
 const FIELDS: [&str; 4] = ["apiVersion", "kind", "metadata", "spec"];
 
-pub(super) fn run(args: &Convert, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+pub(crate) fn run(args: &Convert, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let render = match Format::parse(&args.output)? {
         Format::Yaml => yaml::write,
         Format::Json => json::render,

@@ -24,7 +24,7 @@ use crate::write::change::Change;
 use crate::write::gate::{Consent, Untried};
 use crate::write::writer::Writer;
 
-pub(super) async fn run(args: Datastore, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+pub(crate) async fn run(args: Datastore, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let text = match args {
         Datastore::CheckFelix(args) => return check_felix::run(&args, env).await,
         Datastore::Migrate(Migrate::Import(args)) => return import::run(&args, env).await,

@@ -26,7 +26,7 @@ use relations::Objects;
 /// The width of the names at the start of a line.
 const NAME_COLUMNS: usize = 13;
 
-pub(super) async fn run(args: &Describe, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+pub(crate) async fn run(args: &Describe, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let (word, names) = kind_and_names(&args.words)?;
     let kind = kind(word)?;
     if names.is_empty() {

@@ -15,7 +15,7 @@ use crate::output::boxed_table;
 
 use parse::Action;
 
-pub(super) async fn run(args: &Endpoint, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+pub(crate) async fn run(args: &Endpoint, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let Some(action) = parse::parse(args) else { return Err(format!("Usage: {ENDPOINT_USAGE}").into()) };
     match action {
         Action::Show { filter, detailed } => {

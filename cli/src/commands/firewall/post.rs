@@ -3,7 +3,7 @@
 use appliance_resources::command::{CommandSpec, CommandStatus, PATH};
 use serde_json::json;
 
-use super::older_node;
+use super::released;
 use crate::client::Client;
 use crate::client::route::Permit;
 use crate::error::{ClientError, plain_refusal};
@@ -48,21 +48,21 @@ async fn post_to_any_version(
     let is_long = [&spec.allow, &spec.deny].into_iter().flatten().any(has_long_list)
         || spec.block.as_ref().is_some_and(|block| block.addresses.len() > SHORT_LIST_MAX);
     if is_long && matches!(client.get(PATH).await, Err(ClientError::Api(error)) if error.code == 404) {
-        return older_node::run(client, spec, permit).await;
+        return released::run(client, spec, permit).await;
     }
     let mut response = client.create(permit, PATH, &json!({"spec": spec})).await;
     let mut warning = None;
-    if response.as_ref().is_err_and(older_node::refuses_profiles) {
-        warning = older_node::shared_ports_warning(spec);
-        response = client.create(permit, PATH, &json!({"spec": older_node::without_profiles(spec)})).await;
+    if response.as_ref().is_err_and(released::refuses_profiles) {
+        warning = released::shared_ports_warning(spec);
+        response = client.create(permit, PATH, &json!({"spec": released::without_profiles(spec)})).await;
     }
 
     match response {
         // A cluster with older members cannot store a very long list in one revision.
         Err(ClientError::Api(error)) if error.code == 404 || (error.code == 413 && is_long) => {
-            older_node::run(client, spec, permit).await
+            released::run(client, spec, permit).await
         }
-        Err(error) if older_node::lacks_list_command(&error) => {
+        Err(error) if released::lacks_list_command(&error) => {
             Err(ClientError::Local("the node is too old for the command `list`; upgrade it".into()))
         }
         response => {

@@ -19,7 +19,6 @@ use appliance_resources::{
 use serde_json::json;
 
 use super::flows::warn_of_unknown;
-use super::older_node;
 use super::random_ports::{self, HostPort};
 use super::remote_source::RemoteSource;
 use crate::args::traffic::Suggest;
@@ -36,6 +35,7 @@ use crate::views::page::{INDENT, Page};
 use crate::views::screen::{Screen, Tone};
 use crate::views::table::{cell, plain};
 use crate::views::words::{ago, duration, number};
+use crate::write::change::Change;
 
 /// The time to check the services.
 const TRIAL: Duration = Duration::from_secs(300);
@@ -139,7 +139,7 @@ async fn enforce(
 
     let usual = TrialFlags { confirm: Some(TRIAL), detach: !env.interactive, ..TrialFlags::default() };
     let flags = if args.trial.confirm.is_some() { &args.trial } else { &usual };
-    start::run(env, flags, flags.confirm.unwrap_or(TRIAL), &older_node::changes(plan)).await
+    start::run(env, flags, flags.confirm.unwrap_or(TRIAL), &Change::of_plan(plan)).await
 }
 
 fn policy(hosts: &str, selector: &str, suggestion: &Suggestion) -> GlobalNetworkPolicy {

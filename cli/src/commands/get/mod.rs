@@ -61,7 +61,7 @@ struct Found {
     object: Value,
 }
 
-pub(super) async fn run(args: &Get, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+pub(crate) async fn run(args: &Get, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let format = Format::parse(&args.output)?;
     let Some(queries) = queries(args, env)? else { return Ok(ExitStatus::Success) };
     check_fields(args, &format, &queries)?;

@@ -12,7 +12,7 @@ use crate::commands::cluster::reseed;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 
-pub(super) async fn run(verb: Node, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+pub(crate) async fn run(verb: Node, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     if !matches!(verb, Node::Reseed { .. }) && !is_root() {
         env.console.out("Need super user privileges: Operation not permitted\n");
         return Ok(ExitStatus::Failure);

@@ -40,7 +40,7 @@ use crate::object::{self, text};
 use crate::views::words::{countdown, since};
 use crate::write::gate::{self, Objects, danger};
 
-pub(super) async fn run(command: Trial, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+pub(crate) async fn run(command: Trial, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     match command {
         Trial::Status(args) => status(&args, env).await,
         Trial::Confirm(args) => {

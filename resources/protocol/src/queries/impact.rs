@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use appliance_analysis::impact::RuleImpact;
 use appliance_analysis::policy_tests::CaseReport;
+use appliance_analysis::released::impact::RuleImpact;
 use appliance_analysis::traffic::StoppedWorking;
 use appliance_resources::command::CommandWarning;
 use serde::{Deserialize, Serialize};

@@ -3,7 +3,7 @@
 use appliance_resources::ReportedAddresses;
 
 use super::*;
-use crate::impact::RuleImpact;
+use crate::released::impact::RuleImpact;
 use crate::tracer::PreparedPolicy;
 
 /// A set with the label `role: app<number>`. No other set has its networks.

@@ -106,7 +106,7 @@ mod tests {
 
     /// A test of the planner checks that these rules have each field of the schema.
     fn examples() -> Vec<Value> {
-        serde_json::from_str(include_str!("../../../../tests/data/rules.json")).unwrap()
+        serde_json::from_str(include_str!("../../../tests/data/rules.json")).unwrap()
     }
 
     fn parsed(words: Vec<String>) -> Value {

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use super::actions::Actions;
 use super::limits::{self, refusal};
-use super::{changes, history, hosts, older_node, rules, tables, trace};
+use super::{changes, history, hosts, released, rules, tables, trace};
 use crate::client::Client;
 use crate::client::route::Query;
 use crate::enforcement::host_states;
@@ -199,7 +199,7 @@ async fn query(
     let mut response = client.query(kind, parameters, body).await?;
 
     if let Some(status) = response.get_mut("status") {
-        older_node::add_rules(status);
+        released::add_rules(status);
         rules::add_titles(status);
         if (kind, parameters) == WITH_ACCESS {
             tables::add_ports(status);

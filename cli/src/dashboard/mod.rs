@@ -12,7 +12,7 @@ mod changes;
 mod history;
 mod hosts;
 mod limits;
-mod older_node;
+mod released;
 mod requests;
 mod rules;
 mod tables;

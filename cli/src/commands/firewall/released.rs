@@ -21,7 +21,6 @@ use crate::client::route::{DryRunOnly, Permit};
 use crate::commands::trial::start;
 use crate::error::ClientError;
 use crate::exit::CommandError;
-use crate::object;
 use crate::write::change::Change;
 use crate::write::transaction;
 
@@ -75,7 +74,8 @@ pub(super) async fn run(
         && !is_dry_run
     {
         let started =
-            start::create(client, permit, duration, &changes(&plan).iter().collect::<Vec<_>>()).await?;
+            start::create(client, permit, duration, &Change::of_plan(&plan).iter().collect::<Vec<_>>())
+                .await?;
         return Ok(CommandStatus {
             revision: started.revision,
             trial: Some(started.name),
@@ -84,7 +84,7 @@ pub(super) async fn run(
     }
     let mut attempts = 1;
     loop {
-        let changes = changes(&plan);
+        let changes = Change::of_plan(&plan);
         let parts = parts(&changes);
         let mut status = plan.status(spec.show_objects);
         if parts.len() > 1 {
@@ -183,24 +183,6 @@ async fn ask_hosts(
         hosts.insert(host.name, search);
     }
     Ok(hosts)
-}
-
-/// The changes of a plan. Each requires the version that was read.
-pub(super) fn changes(plan: &ObjectPlan) -> Vec<Change> {
-    let mut changes = Vec::new();
-    for step in plan.changes() {
-        let (key, version) = (step.key.clone(), step.version.to_string());
-        changes.push(match &step.operation {
-            Operation::Put(object) if step.version == 0 => Change::new("create", key, object.to_value()),
-            Operation::Put(object) => {
-                let mut object = object.to_value();
-                object::set_version(&mut object, &version);
-                Change::new("replace", key, object)
-            }
-            _ => Change::deletion(&key, Some(&version)),
-        });
-    }
-    changes
 }
 
 /// Returns the last revision, or 0 if nothing was written.
