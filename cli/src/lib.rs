@@ -21,11 +21,11 @@
 //! ```text
 //!  args ──► lib ──► environment ──► config (flags, variables, files → Connection)
 //!            │
-//!            ▼
+//!            ▼ dispatch
 //!        commands::* ──► manifest (files) ──► write (the gate) ──► client (HTTP) ──► a node
 //!            │
-//!            ▼
-//!        facts::* ──► views::* for a terminal, or output::* for a pipe ──► console ──► exit code
+//!            ▼ Printout
+//!         console ──► views::* for a terminal, output::* for a pipe, or JSON
 //! ```
 //!
 //! Objects travel as JSON, not as Rust types. A field that only a newer node knows is therefore shown and written back,

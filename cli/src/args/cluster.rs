@@ -7,21 +7,8 @@ use clap::{Args, Subcommand, ValueEnum};
 
 use super::headings::MORE;
 use super::protect_options::ProtectOptions;
+use crate::console::printout::OutputFormat;
 use crate::duration;
-
-/// The output format of these commands.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub(crate) enum OutputFormat {
-    /// A table or text.
-    #[default]
-    Table,
-    /// A table with more columns.
-    Wide,
-    /// The response of the node as JSON.
-    Json,
-    /// The response of the node as YAML.
-    Yaml,
-}
 
 /// `-o`.
 #[derive(Clone, Debug, Default, Args)]

@@ -27,7 +27,7 @@ use crate::console::logging;
 
 pub(crate) use datastore::{CheckFelix, Datastore, Import, Migrate};
 pub(crate) use history::{Blame, Diff, History, RestoreFlags, Rollback, Undo};
-pub(crate) use read::{Describe, Explain, Get, Test, TestFormat, Trace, TraceFormat};
+pub(crate) use read::{Describe, Explain, Get, Test, TestFormat, Trace};
 pub(crate) use write::{
     Apply, Create, Delete, DryRun, Edit, Label, Patch, PatchType, PruneFlags, Sever, Write, WriteFlags,
 };

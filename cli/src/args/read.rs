@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use super::headings::{MORE, WAY, YAML};
 use super::{Input, SHORT_L};
 use crate::console::logging;
+use crate::console::printout::OutputFormat;
 
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct Get {
@@ -137,6 +138,16 @@ pub(crate) enum TraceFormat {
     Text,
     Json,
     Yaml,
+}
+
+impl From<TraceFormat> for OutputFormat {
+    fn from(format: TraceFormat) -> OutputFormat {
+        match format {
+            TraceFormat::Text => OutputFormat::Table,
+            TraceFormat::Json => OutputFormat::Json,
+            TraceFormat::Yaml => OutputFormat::Yaml,
+        }
+    }
 }
 
 #[derive(Debug, clap::Args)]

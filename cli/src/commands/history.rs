@@ -13,6 +13,7 @@ use crate::change_number::ChangeNumber;
 use crate::client::api_path::{object_path, with_query};
 use crate::commands::past::{Revisions, Subject, parse_time, revision_of};
 use crate::commands::{get, kind};
+use crate::console::printout::{OutputFormat, Printout};
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
@@ -65,13 +66,11 @@ pub(crate) async fn run(args: &History, env: &mut Environment) -> Result<ExitSta
     let (mut history, mut revisions) = (Revisions::new(&client, &subject), Vec::new());
 
     // Whoever names a kind has written YAML, and wants to see the objects.
-    let screen =
-        env.console.screen().filter(|_| is_table && matches!(subject, Subject::Edits | Subject::Bans(_)));
-    let hides_bookkeeping = screen.is_some()
-        && format == Format::Table
-        && matches!(subject, Subject::Edits)
-        && args.author.is_none();
-    history.with_commands = args.commands || !is_table || screen.is_some();
+    let has_view = is_table && matches!(subject, Subject::Edits | Subject::Bans(_));
+    let is_view = has_view && env.console.will_show_view(OutputFormat::Table);
+    let hides_bookkeeping =
+        is_view && format == Format::Table && matches!(subject, Subject::Edits) && args.author.is_none();
+    history.with_commands = args.commands || !is_table || is_view;
     history.is_stale = args.stale;
     history.host = host;
     history.search.clone_from(&args.search);
@@ -105,20 +104,22 @@ pub(crate) async fn run(args: &History, env: &mut Environment) -> Result<ExitSta
 
     let has_older = revisions.len() > limit;
     revisions.truncate(limit);
-    if let Some(screen) = screen {
-        let revisions: Vec<Revision> = revisions.iter().map(read_revision).collect();
-        env.console.show(views::history::render(
-            screen,
-            &revisions,
-            history.current,
-            env.now.into(),
-            format == Format::Wide,
-        ));
-    } else if args.commands && is_table {
-        env.console.out(&table_of_commands(&revisions));
-    } else {
-        env.console.out(&get::render_list(&format, Kind::Revision, revisions)?);
-    }
+
+    let viewed = Vec::from_iter(revisions.iter().filter(|_| is_view).map(read_revision));
+    let text = match args.commands && is_table {
+        true => table_of_commands(&revisions),
+        false => get::render_list(&format, Kind::Revision, revisions)?,
+    };
+
+    let is_wide = format == Format::Wide;
+    let printout = Printout::default()
+        .for_pipe(|| text)
+        .for_terminal(|screen| {
+            views::history::render(screen, &viewed, history.current, env.now.into(), is_wide)
+        })
+        .without_view_if(!has_view);
+    env.console.print(printout);
+
     if has_older && is_table {
         env.console.err("There are older changes: use a higher --limit.\n");
     }
@@ -147,18 +148,16 @@ async fn show_one(
         error => CommandError::from(error).advising_stale(&format!("history {number}")),
     })?;
 
-    match (format, env.console.screen()) {
-        (Format::Table | Format::Wide, Some(screen)) => {
-            env.console.show(views::history::of_one(
-                screen,
-                &read_revision(&object),
-                &args.words[0],
-                env.now.into(),
-            ));
-        }
-        (Format::Table | Format::Wide, None) => env.console.out(&table_of_commands(&[object])),
-        _ => env.console.out(&get::render_list(format, Kind::Revision, vec![object])?),
+    if !matches!(format, Format::Table | Format::Wide) {
+        env.console.out(&get::render_list(format, Kind::Revision, vec![object])?);
+        return Ok(ExitStatus::Success);
     }
+
+    let revision = read_revision(&object);
+    let printout = Printout::default()
+        .for_pipe(|| table_of_commands(&[object]))
+        .for_terminal(|screen| views::history::of_one(screen, &revision, &args.words[0], env.now.into()));
+    env.console.print(printout);
     Ok(ExitStatus::Success)
 }
 

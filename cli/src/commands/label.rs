@@ -73,7 +73,7 @@ pub(crate) async fn run(args: &Label, env: &mut Environment) -> Result<ExitStatu
     }
 
     if args.impact {
-        env.console.omits_plan_warnings = env.console.screen().is_some();
+        env.console.expect_plan();
         gate::examine(env, &client, Objects::Updates(&changes(&objects))).await?;
         client.outcome().record().changed =
             objects.iter().any(|object| object.change.object != object.stored);

@@ -1,9 +1,10 @@
-//! The commands, one file each. A command uses the client, formats the result with `output` and prints it to the
-//! console.
+//! The commands, one file each. A command asks a node through the client, and describes its result as a
+//! [`Printout`](crate::console::printout::Printout), whose form the console chooses. Only a command that talks with a person, such as
+//! the prompt of a trial, looks at the screen itself.
 //!
-//! `create`, `apply`, `replace` and `validate` are in `batch`, which handles each resource of the input. `trial` tries a change for a
-//! limited time. `cluster` and
-//! `endpoint` have sub-commands. `firewall` has the commands that need no manifest. `past` reads the objects of an earlier revision.
+//! `firewall` has the commands that need no manifest. `create`, `apply`, `replace` and `validate` are in `batch`, which handles each
+//! resource of the input. `trial` tries a change for a limited time. `cluster` and `endpoint` have sub-commands. `past` reads the objects
+//! of an earlier revision.
 //!
 //! Each change of rules passes the gate in [`crate::write`].
 
@@ -25,7 +26,6 @@ pub(crate) mod get;
 pub(crate) mod history;
 pub(crate) mod label;
 pub(crate) mod local_node;
-pub(crate) mod output_format;
 pub(crate) mod past;
 pub(crate) mod patch;
 pub(crate) mod prune;

@@ -14,6 +14,7 @@ use crate::client::Client;
 use crate::commands::firewall::send::{Command, if_given};
 use crate::commands::kind;
 use crate::commands::past::{self, Revisions, Subject};
+use crate::console::printout::Printout;
 use crate::enforcement::wait;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
@@ -21,9 +22,7 @@ use crate::object::NamespaceFlags;
 use crate::output::printable;
 use crate::response::decode;
 use crate::views;
-use crate::views::page::Page;
 use crate::views::plan::PlanView;
-use crate::views::screen::Tone;
 use crate::views::words::since;
 use crate::write::gate::{self, Choice, Passage, Session, WriteKind};
 
@@ -210,18 +209,21 @@ fn heading(revision: u64, is_undo: bool, is_dry_run: bool) -> String {
 fn print_difference(env: &mut Environment, status: &CommandStatus, heading: &str, shown: Shown) {
     // An older node sends no difference.
     let has_difference = !status.difference.is_empty();
-    if has_difference && let Some(screen) = env.console.screen() {
-        let mut page = Page::new(screen);
-        page.message(0, heading, Tone::Strong);
-        views::change::difference(&mut page, status);
-        return env.console.show(page);
-    }
-
     let lines =
         if shown == Shown::Commands && has_difference { &status.difference } else { &status.messages };
-    let text: String = lines.iter().map(|line| printable(line) + "\n").collect();
-    env.console.outcome().note_preview(&text);
-    env.console.out(&text);
+
+    let outcome = env.console.outcome();
+    let text = || {
+        let text: String = lines.iter().map(|line| printable(line) + "\n").collect();
+        outcome.note_preview(&text);
+        text
+    };
+
+    let printout = Printout::default()
+        .for_pipe(text)
+        .for_terminal(|screen| views::change::difference(screen, Some(heading), status))
+        .without_view_if(!has_difference);
+    env.console.print(printout);
 }
 
 fn say_unchanged(env: &mut Environment, revision: u64, is_undo: bool) {

@@ -16,16 +16,14 @@ pub(crate) async fn run(args: &Sever, env: &mut Environment) -> Result<ExitStatu
     let answer = client.query(Query::Severs, parameters, &json!({})).await?;
     let SeverStatus { connections, .. } = decode(&answer["status"])?;
 
-    let title = match (args.dry_run, env.console.screen()) {
-        (false, _) => "Ended connections",
-        (true, None) => "Open connections that the policy denies",
-        (true, Some(_)) => "Open connections that the rules deny",
-    };
-    env.console.say(output::impact::section(&facts::impact::connections(
-        title,
-        "YOU, not ended",
-        &connections,
-    )));
+    let section =
+        |title| output::impact::section(&facts::impact::connections(title, "YOU, not ended", &connections));
+    if args.dry_run {
+        let for_programs = section("Open connections that the policy denies").to_string();
+        env.console.say_either(&for_programs, section("Open connections that the rules deny"));
+    } else {
+        env.console.say(section("Ended connections"));
+    }
 
     if !connections.unknown.is_empty() {
         return Err("some nodes have no complete result".into());

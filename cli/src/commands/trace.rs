@@ -8,22 +8,23 @@ use appliance_planner::ports::Ports;
 use appliance_protocol::OpenEnum;
 use appliance_protocol::enforcement::LagCause;
 use appliance_protocol::queries::trace::received::{LiveTraceStatus, TraceStatus};
+use appliance_resources::Message;
 use appliance_resources::packet::live_trace::DURATION_MAX;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::services::protocol_number;
-use appliance_resources::{Message, yaml};
 use serde_json::{Value, json};
 use time::format_description::well_known::Rfc3339;
 
-use crate::args::{Trace, TraceFormat};
+use crate::args::Trace;
 use crate::client::Client;
 use crate::client::route::Query;
 use crate::commands::past;
+use crate::console::printout::{OutputFormat, Printout};
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::facts::trace::not_enforced;
-use crate::output::{json as json_text, live_trace, printable, trace};
+use crate::output::{live_trace, printable, trace};
 use crate::response::decode;
 use crate::services::Services;
 use crate::views::trace::{self as view, Asked};
@@ -59,16 +60,19 @@ pub(crate) async fn run(args: &Trace, env: &mut Environment) -> Result<ExitStatu
             .await
             .map_err(|error| explain(args, error))?;
 
-        if has_labels && args.output == TraceFormat::Text && env.console.screen().is_none() {
-            env.console.out(&format!("From {from} to {to}:\n"));
-        }
+        // In a pipe, only this line tells the pairs apart.
+        let heading = if has_labels { format!("From {from} to {to}:\n") } else { String::new() };
         if args.live {
-            let status = decode(&answer["status"])?;
-            print_live(args, env, &status);
+            let status: LiveTraceStatus = decode(&answer["status"])?;
+            let printout = Printout::in_format(args.output.into())
+                .for_pipe(|| heading + &live_trace::render(&status))
+                .pipe_warnings(obstacles(&status.remarks))
+                .for_terminal(|screen| view::render_live(screen, &status));
+            env.console.print(printout);
             verdicts.push(status.verdict);
         } else {
             let status = decode(&answer["status"])?;
-            print(args, env, &status, from, to);
+            print(args, env, &status, heading, from, to);
             verdicts.push(status.answer.verdict);
             omit_lagging(&mut answer["status"]);
         }
@@ -77,11 +81,7 @@ pub(crate) async fn run(args: &Trace, env: &mut Environment) -> Result<ExitStatu
 
     // The form of the result must not depend on how many hosts have a label today.
     let data = if has_labels { json!(results) } else { results.pop().unwrap_or_default()["status"].take() };
-    match args.output {
-        TraceFormat::Json => env.console.out(&json_text::render(&data)),
-        TraceFormat::Yaml => env.console.out(&yaml::write(&data)),
-        TraceFormat::Text => {}
-    }
+    env.console.print(Printout::in_format(args.output.into()).data(|| data));
 
     verdicts.dedup();
     Ok(match &verdicts[..] {
@@ -170,45 +170,31 @@ fn omit_lagging(status: &mut Value) {
 }
 
 /// Prints the text of one answer. JSON and YAML have all answers in one document.
-fn print(args: &Trace, env: &mut Environment, status: &TraceStatus, from: &str, to: &str) {
-    match (args.output, env.console.screen()) {
-        (TraceFormat::Json | TraceFormat::Yaml, _) => {}
-        (TraceFormat::Text, None) => env.console.out(&trace::render(status)),
-        (TraceFormat::Text, Some(screen)) => {
-            let question = Question::new(from, to).ok();
-            let service = question.map(|question| (question.message.protocol, question.message.port));
-            let asked = Asked { from, to, service, each_rule: args.rules };
-            return env.console.show(view::render(screen, status, &asked));
-        }
-    }
+fn print(args: &Trace, env: &mut Environment, status: &TraceStatus, heading: String, from: &str, to: &str) {
+    let format = OutputFormat::from(args.output);
+    let question = Question::new(from, to).ok();
+    let service = question.map(|question| (question.message.protocol, question.message.port));
+    let asked = Asked { from, to, service, each_rule: args.rules };
 
     // A script often traces just after its change, or at a node that only serves as a test.
     let mut lagging = status.lagging.clone();
     lagging.retain(|host| !matches!(host.cause, LagCause::Behind | LagCause::Unknown | LagCause::Disabled));
-    for warning in not_enforced(&lagging) {
-        env.console.warn(warning);
-    }
-    if args.output == TraceFormat::Text {
-        warn_of_obstacles(env, &status.answer.remarks);
+
+    let printout = Printout::in_format(format)
+        .for_pipe(|| heading + &trace::render(status))
+        .pipe_warnings(not_enforced(&lagging))
+        .pipe_warnings(obstacles(&status.answer.remarks))
+        .for_terminal(|screen| view::render(screen, status, &asked));
+    env.console.print(printout);
+
+    if format.is_data() {
+        not_enforced(&lagging).into_iter().for_each(|warning| env.console.warn(warning));
     }
 }
 
-/// The text in a pipe has only the verdict of the firewall.
-fn warn_of_obstacles(env: &mut Environment, remarks: &[Remark]) {
-    for remark in remarks.iter().filter(|remark| remark.kind.is_obstacle()) {
-        env.console.warn(printable(&remark.text));
-    }
-}
-
-fn print_live(args: &Trace, env: &mut Environment, status: &LiveTraceStatus) {
-    match (args.output, env.console.screen()) {
-        (TraceFormat::Json | TraceFormat::Yaml, _) => {}
-        (TraceFormat::Text, None) => {
-            env.console.out(&live_trace::render(status));
-            warn_of_obstacles(env, &status.remarks);
-        }
-        (TraceFormat::Text, Some(screen)) => env.console.show(view::render_live(screen, status)),
-    }
+/// The text in a pipe has only the verdict of the firewall, so these become warnings.
+fn obstacles(remarks: &[Remark]) -> impl Iterator<Item = String> {
+    remarks.iter().filter(|remark| remark.kind.is_obstacle()).map(|remark| printable(&remark.text))
 }
 
 /// The question without its two ends.
@@ -228,7 +214,7 @@ fn spec(args: &Trace, env: &mut Environment) -> Result<Value, CommandError> {
     }
 
     // The view for people needs the command of each rule.
-    let is_view = args.output == TraceFormat::Text && env.console.screen().is_some() && !args.live;
+    let is_view = env.console.will_show_view(args.output.into()) && !args.live;
     if args.rules || is_view {
         spec["rules"] = true.into();
     }

@@ -5,8 +5,8 @@
 //! each text once. If the reader closes the output (`ctl get -w | head`), the console remembers it and the command ends
 //! without an error.
 //!
-//! If a person reads standard output, it has a [`Screen`], and commands show their views on it. Standard error always has the words for
-//! people, and is wrapped on a terminal.
+//! A command hands over its result as a [`printout::Printout`], and the console chooses its form: a view if a person reads standard
+//! output, and otherwise the text for scripts. Standard error always has the words for people, and is wrapped on a terminal.
 //!
 //! [`progress`] is the line that a terminal shows during a wait, [`outcome`] collects the result for `--json`, and [`logging`] prints the
 //! lines of `--log-level`. A long view goes to the [`pager`].
@@ -14,6 +14,7 @@
 pub(crate) mod logging;
 pub(crate) mod outcome;
 pub(crate) mod pager;
+pub(crate) mod printout;
 pub(crate) mod progress;
 mod warnings;
 
@@ -26,6 +27,7 @@ use appliance_resources::message::Flag;
 
 use crate::console::outcome::{Outcome, WayBack};
 use crate::console::pager::Pager;
+use crate::console::printout::Printout;
 use crate::console::progress::Progress;
 use crate::exit::{CommandError, ExitStatus};
 use crate::facts::lagging;
@@ -119,7 +121,7 @@ impl Console {
         }
     }
 
-    /// The screen for a view. `None` if a program reads standard output.
+    /// The screen for a view. `None` if a program reads standard output. A result does not need this: see [`Console::print`].
     pub(crate) fn screen(&self) -> Option<Screen> {
         self.screens.out
     }
@@ -143,11 +145,10 @@ impl Console {
 
     /// Prints one text in a pipe, and another one on a terminal.
     pub(crate) fn say_either(&mut self, for_programs: &str, for_people: impl Into<Message>) {
-        let Some(screen) = self.screen() else { return self.out(for_programs) };
+        let for_people = for_people.into();
+        let printout = Printout::default().for_pipe(|| for_programs.to_owned());
 
-        let mut page = Page::new(screen);
-        page.prose(for_people);
-        self.show(page);
+        self.print(printout.for_terminal(|screen| Page::of_prose(screen, for_people)));
     }
 
     /// Prints a view to standard output.
@@ -291,6 +292,11 @@ impl Console {
             self.warnings.add(std::iter::once(warning.text()));
         }
         self.print_warnings();
+    }
+
+    /// Leaves out the warnings that a plan repeats, for a command that will print one with `--impact`. Only a view has these rows.
+    pub(crate) fn expect_plan(&mut self) {
+        self.omits_plan_warnings |= self.screen().is_some();
     }
 
     /// Prints the warnings that were left out for a plan, because the plan has failed or lacks rows.

@@ -140,7 +140,12 @@ pub(crate) fn summarise_imported_rules(status: &mut CommandStatus) {
 }
 
 /// The commands that end (`-`), begin (`+`) and change (`~`).
-pub(crate) fn difference(page: &mut Page, status: &CommandStatus) {
+pub(crate) fn difference(screen: Screen, heading: Option<&str>, status: &CommandStatus) -> Page {
+    let mut page = Page::new(screen);
+    if let Some(heading) = heading {
+        page.message(0, heading, Tone::Strong);
+    }
+
     // An older node sends only the text.
     if status.difference_lines.is_empty() {
         status.difference.iter().for_each(|line| page.verbatim(INDENT, &Span::plain(line)));
@@ -157,6 +162,7 @@ pub(crate) fn difference(page: &mut Page, status: &CommandStatus) {
             &[Span::new(format!("{} ", sign.symbol()), tone), Span::new(subject, Tone::Command)],
         );
     }
+    page
 }
 
 #[cfg(test)]

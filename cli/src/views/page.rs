@@ -98,6 +98,13 @@ impl Page {
         Page { screen, text: String::new(), line: Vec::new(), column: 0, blanks: 0 }
     }
 
+    /// A page that has only these sentences.
+    pub(crate) fn of_prose(screen: Screen, message: impl Into<Message>) -> Page {
+        let mut page = Page::new(screen);
+        page.prose(message);
+        page
+    }
+
     pub(crate) fn screen(&self) -> Screen {
         self.screen
     }

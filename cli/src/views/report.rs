@@ -6,7 +6,7 @@ use appliance_resources::expiry::Time;
 
 use super::page::{INDENT, Page, Span};
 use super::port_cells::{lines, reason_cell, state_cell};
-use super::screen::Tone;
+use super::screen::{Screen, Tone};
 use super::table::{Cell, plain};
 use super::words::{ago, duration, since};
 use crate::facts::fact::{Fact, FactKind};
@@ -14,7 +14,15 @@ use crate::facts::open_ports::open_cluster_ports;
 use crate::facts::port_rows::{self, PortState};
 use crate::facts::reason::Reason;
 
-pub(crate) fn add_host(page: &mut Page, host: &HostExposure, table: &AccessTable, now: Time) {
+pub(crate) fn render(screen: Screen, hosts: &[HostExposure], now: Time) -> Page {
+    let mut page = Page::new(screen);
+    for host in hosts {
+        host.access.iter().for_each(|table| add_host(&mut page, host, table, now));
+    }
+    page
+}
+
+fn add_host(page: &mut Page, host: &HostExposure, table: &AccessTable, now: Time) {
     let mut rows = port_rows::of(host, table, true);
     rows.retain(|row| row.state != PortState::Closed && !row.is_housekeeping());
 

@@ -5,9 +5,10 @@ use appliance_protocol::path;
 use appliance_resources::Message;
 use serde_json::Value;
 
-use super::args::{Ca, CaRotate, OutputFormat};
-use super::{administer, confirm, get, render, screen_for};
+use super::args::{Ca, CaRotate};
+use super::{administer, confirm, get};
 use crate::client::route::Admin;
+use crate::console::printout::{OutputFormat, Printout};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::facts::ca;
@@ -65,10 +66,12 @@ fn question(args: &CaRotate, waiting: &str) -> Result<String, Message> {
 fn print(env: &mut Environment, response: &Value, format: OutputFormat) -> Result<ExitStatus, CommandError> {
     let status = decode(response)?;
 
-    match screen_for(env, format) {
-        Some(screen) => env.console.show(access::authority(screen, &status)),
-        None => env.console.out(&render(format, response, |_| describe(&status))),
-    }
+    let printout = Printout::in_format(format)
+        .data(|| response.clone())
+        .for_pipe(|| describe(&status))
+        .for_terminal(|screen| access::authority(screen, &status))
+        .without_view_if(format.is_wide());
+    env.console.print(printout);
     Ok(ExitStatus::Success)
 }
 

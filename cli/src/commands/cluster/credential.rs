@@ -5,8 +5,10 @@ use appliance_protocol::path;
 use serde_json::json;
 
 use super::args::{Credential, Revoke};
-use super::{administer, get, print_revocation, render, screen_for};
+use super::{administer, get, print_revocation};
+use crate::args::cluster::OutputFlag;
 use crate::client::route::Admin;
+use crate::console::printout::Printout;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::table::Table;
@@ -15,17 +17,22 @@ use crate::views::cluster::access;
 
 pub(crate) async fn run(verb: Credential, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     match verb {
-        Credential::List(format) => {
+        Credential::List(OutputFlag { output: format }) => {
             let answer = get(&env.client()?, path::CREDENTIALS).await?;
             let List { items } = decode(&answer)?;
-            if let Some(screen) = screen_for(env, format.output) {
-                env.console.show(access::credentials(screen, &items, env.now.into()));
-                return Ok(ExitStatus::Success);
-            }
 
-            env.console.out(&render(format.output, &answer, |wide| table(items, wide)));
-            env.console.err("Each unrestricted host also has an admin.kubeconfig.\n");
-            env.console.err(unrecorded_note().then("\n"));
+            let printout = Printout::in_format(format)
+                .data(|| answer)
+                .for_pipe(|| table(items.clone(), format.is_wide()))
+                .for_terminal(|screen| access::credentials(screen, &items, env.now.into()))
+                .without_view_if(format.is_wide());
+            env.console.print(printout);
+
+            // The view says this itself.
+            if !env.console.will_show_view(format) || format.is_wide() {
+                env.console.err("Each unrestricted host also has an admin.kubeconfig.\n");
+                env.console.err(unrecorded_note().then("\n"));
+            }
         }
         Credential::Revoke(Revoke { id: None, user, host }) => {
             let is_for_user = user.is_some();

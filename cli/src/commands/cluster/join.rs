@@ -103,7 +103,6 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
         (env.discard_typed)();
     }
     let checked = untried.pass(env, consent)?;
-    let has_shown_plan = untried.is_complete && env.console.screen().is_some();
 
     env.console.err(format!("Joining the cluster at {}\n", request.address));
     let activity = client.progress().begin("waiting until the cluster accepts this host");
@@ -155,7 +154,7 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
         );
     }
     if is_new_member {
-        report_effect(env, &client, name, before.as_ref(), has_shown_plan).await;
+        report_effect(env, &client, name, before.as_ref(), untried.has_shown_plan).await;
     }
     Ok(ExitStatus::Success)
 }

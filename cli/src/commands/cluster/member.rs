@@ -6,9 +6,10 @@ use appliance_protocol::path;
 use serde_json::{Value, json};
 
 use super::args::{Member, MemberNamed};
-use super::{administer, get, post, print_message, removal, render, screen_for};
+use super::{administer, get, message_line, post, print_message, removal};
 use crate::client::route::{Admin, DryRunOnly, Permit, cluster_path};
 use crate::cluster_status::read;
+use crate::console::printout::{OutputFormat, Printout};
 use crate::enforcement::host_states;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
@@ -18,28 +19,7 @@ use crate::write::gate::{Consent, Untried};
 
 pub(crate) async fn run(verb: Member, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     match verb {
-        Member::List(format) => {
-            let client = env.client()?;
-            let answer = get(&client, path::STATUS).await?;
-            if let Some(screen) = screen_for(env, format.output) {
-                let mut status = read(&answer)?;
-                host_states::complete(&client, &mut status).await;
-                env.console.show(views::cluster::members::render(screen, &status));
-                return Ok(ExitStatus::Success);
-            }
-
-            // The JSON is passed on as it comes, with the fields of the node's version.
-            let mut list = json!({"items": answer["members"]});
-            if let Some(absent) = answer.get("notReturned") {
-                list["notReturned"] = absent.clone();
-            }
-            let (status, now) = (read(&answer)?, env.now);
-            let text = render(format.output, &list, |wide| {
-                with_absent_hosts(members(&status, now, wide), &status).render()
-            });
-            env.console.out(&text);
-            Ok(ExitStatus::Success)
-        }
+        Member::List(format) => list(format.output, env).await,
         Member::Promote(MemberNamed { member }) => {
             change_vote(&member, Admin::Promote(&member), json!({}), "votes now", env).await
         }
@@ -54,6 +34,30 @@ pub(crate) async fn run(verb: Member, env: &mut Environment) -> Result<ExitStatu
     }
 }
 
+async fn list(format: OutputFormat, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    let client = env.client()?;
+    let answer = get(&client, path::STATUS).await?;
+
+    let mut status = read(&answer)?;
+    if env.console.will_show_view(format) && !format.is_wide() {
+        host_states::complete(&client, &mut status).await;
+    }
+
+    // The JSON is passed on as it comes, with the fields of the node's version.
+    let mut list = json!({"items": answer["members"]});
+    if let Some(absent) = answer.get("notReturned") {
+        list["notReturned"] = absent.clone();
+    }
+
+    let printout = Printout::in_format(format)
+        .data(|| list)
+        .for_pipe(|| with_absent_hosts(members(&status, env.now, format.is_wide()), &status).render())
+        .for_terminal(|screen| views::cluster::members::render(screen, &status))
+        .without_view_if(format.is_wide());
+    env.console.print(printout);
+    Ok(ExitStatus::Success)
+}
+
 /// The message of the node names the new role in Raft, so a person gets `result` instead.
 async fn change_vote(
     member: &str,
@@ -64,12 +68,10 @@ async fn change_vote(
 ) -> Result<ExitStatus, CommandError> {
     let answer = administer(&env.client()?, kind, &request).await?;
 
-    match env.console.screen() {
-        Some(screen) => {
-            env.console.show(views::cluster::members::changed(screen, &format!("{member} {result}")))
-        }
-        None => print_message(env, &answer, format!("{member} {result}.")),
-    }
+    let printout = Printout::default()
+        .for_pipe(|| message_line(&answer, format!("{member} {result}.")).to_string())
+        .for_terminal(|screen| views::cluster::members::changed(screen, &format!("{member} {result}")));
+    env.console.print(printout);
     Ok(ExitStatus::Success)
 }
 

@@ -33,7 +33,6 @@ use appliance_resources::{FailureCause, Message, Status};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::output_format::render;
 use crate::client::Client;
 use crate::client::route::{Admin, Permit};
 use crate::cluster_status::read;
@@ -41,12 +40,6 @@ use crate::environment::Environment;
 use crate::error::{ClientError, read_status};
 use crate::exit::CommandError;
 use crate::response::decode;
-use crate::views::screen::Screen;
-
-/// The screen for the view of a command. With `-o wide`, a terminal gets the table for programs, which has all columns.
-fn screen_for(env: &Environment, format: args::OutputFormat) -> Option<Screen> {
-    if format == args::OutputFormat::Table { env.console.screen() } else { None }
-}
 
 /// The status of the cluster from the connected member.
 async fn cluster_status(client: &Client) -> Result<ClusterStatus, CommandError> {
@@ -115,9 +108,15 @@ async fn post(
 
 /// Prints the message of a response, or `otherwise` if it has none.
 fn print_message(env: &mut Environment, answer: &Value, otherwise: impl Into<Message>) {
+    env.console.say(message_line(answer, otherwise));
+}
+
+/// The line that [`print_message`] prints.
+fn message_line(answer: &Value, otherwise: impl Into<Message>) -> Message {
     let done: Done = decode(answer).unwrap_or_default();
     let message = if done.message.is_empty() { otherwise.into() } else { done.text() };
-    env.console.say(message.then("\n"));
+
+    message.then("\n")
 }
 
 /// The same for a revocation, whose response is a `Status`. Its message has no command.

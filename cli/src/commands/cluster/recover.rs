@@ -18,10 +18,12 @@ use super::{administer, cluster_status, post, wait_for_status};
 use crate::client::Client;
 use crate::client::route::Admin;
 use crate::cluster_status::{RecoveryCandidate, recovery_candidate};
+use crate::console::printout::Printout;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::table::Table;
 use crate::response::decode;
+use crate::views::page::Page;
 use crate::write::gate::{Consent, Untried};
 
 /// Time limit for the restart of the node. A large store takes longer.
@@ -238,9 +240,6 @@ async fn advise_joins(
     let names = others.join(", ");
     let issued: IssuedToken = decode(&token)?;
 
-    // Scripts read the released command, which runs the node in the foreground.
-    let installed = format!("{}\n  systemctl start appliance", join_command(&issued));
-    let join = if env.console.screen().is_some() { &installed } else { &issued.join };
     let advice = match before.answering_member() {
         Some(member) if !member.is_in_group() => {
             format!(
@@ -252,8 +251,25 @@ async fn advise_joins(
         ),
     };
 
+    let has_restricted = before.members.iter().any(|member| member.restricted);
+    let steps = |join: &str| steps_to_join(&advice, join, has_restricted);
+    let installed = format!("{}\n  systemctl start appliance", join_command(&issued));
+
+    // Scripts read the released command, which runs the node in the foreground.
+    let printout = Printout::default()
+        .for_pipe(|| steps(&issued.join).to_string())
+        .pipe_note(format!(
+            "On a host with the package, use these instead of the last command:\n  {installed}"
+        ))
+        .for_terminal(|screen| Page::of_prose(screen, steps(&installed)));
+    env.console.print(printout);
+    Ok(())
+}
+
+/// The commands with which another host gives up its data and joins again. `join` is the last of them.
+fn steps_to_join(heading: &str, join: &str, has_restricted_hosts: bool) -> Message {
     let commands = format!(
-        "\n{advice}\n  \
+        "\n{heading}\n  \
          systemctl stop appliance\n  \
          mkdir /var/lib/appliance.before-recovery\n  \
          find /var/lib/appliance -mindepth 1 -maxdepth 1 ! -name dataplane -exec mv -t /var/lib/appliance.before-recovery {{}} +\n  \
@@ -262,17 +278,12 @@ async fn advise_joins(
     );
     let mut text =
         Message::from(commands).either("policy", "rules").then(" meanwhile, also after a reboot.\n");
-    if before.members.iter().any(|member| member.restricted) {
+
+    if has_restricted_hosts {
         text += "This token must not reach a restricted host. For each of these: ";
         text = text.ctl("token create --restricted --node-name NAME").then("\n");
     }
-    text += "Remove the hosts that are lost: ";
-    env.console.say(text.mention("member list").then(" shows those that have not returned.\n"));
 
-    if env.console.screen().is_none() {
-        env.console.err(format!(
-            "On a host with the package, use these instead of the last command:\n  {installed}\n"
-        ));
-    }
-    Ok(())
+    text += "Remove the hosts that are lost: ";
+    text.mention("member list").then(" shows those that have not returned.\n")
 }

@@ -8,8 +8,10 @@ use appliance_resources::name_list::{NAMED_MAX, first_names};
 use serde_json::json;
 
 use super::args::MemberRemove;
+use super::message_line;
 use super::{cluster_error, cluster_status, post, print_message};
 use crate::client::route::{DryRunOnly, cluster_path};
+use crate::console::printout::Printout;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::table::Table;
@@ -150,16 +152,15 @@ async fn remove(name: &str, yes: bool, env: &mut Environment) -> Result<ExitStat
     let path = cluster_path(path::MEMBERS, &member.id, "");
     let answer = client.delete(&checked, &path, &json!({})).await.map_err(cluster_error)?;
 
-    if let Some(screen) = env.console.screen() {
-        let is_restricted = status.member(&member.id).is_some_and(|member| member.restricted);
-        env.console.show(members::removed(screen, &member.name, is_restricted));
-    } else {
-        print_message(env, &answer, format!("{} ({}) is removed.", member.name, member.id));
-        env.console.out(&format!(
-            "Its Node and its host endpoints are still stored. To delete them: appliance ctl delete node {}\n",
-            member.name
-        ));
-    }
+    let name = &member.name;
+    let is_restricted = status.member(&member.id).is_some_and(|member| member.restricted);
+    let done = message_line(&answer, format!("{name} ({}) is removed.", member.id));
+    let rest = "Its Node and its host endpoints are still stored. To delete them:";
+
+    let printout = Printout::default()
+        .for_pipe(|| format!("{done}{rest} appliance ctl delete node {name}\n"))
+        .for_terminal(|screen| members::removed(screen, name, is_restricted));
+    env.console.print(printout);
     Ok(ExitStatus::Success)
 }
 

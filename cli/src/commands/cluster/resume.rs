@@ -36,8 +36,7 @@ pub(crate) async fn run(yes: bool, env: &mut Environment) -> Result<ExitStatus, 
     let untried = Untried::of_cluster(env, &client, AdminChange::Resume).await;
 
     // What a host has reported leaves out the protection that this command puts back, so a person gets only the plan if there is one.
-    let has_shown_plan = untried.is_complete && env.console.screen().is_some();
-    if !has_shown_plan {
+    if !untried.has_shown_plan {
         for (host, opens) in &preview.opens {
             env.console.err(format!("On {host}, the present rules of the cluster would allow: {opens}\n"));
         }

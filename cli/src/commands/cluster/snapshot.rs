@@ -7,10 +7,11 @@ use appliance_protocol::snapshot::Restored;
 use appliance_resources::FailureCause;
 use serde_json::{Value, json};
 
-use super::args::{OutputFormat, Snapshot, SnapshotRestore, SnapshotSave, SnapshotStatus};
+use super::args::{Snapshot, SnapshotRestore, SnapshotSave, SnapshotStatus};
 use super::atomic_file::AtomicFile;
-use super::{cluster_error, render, screen_for};
+use super::cluster_error;
 use crate::client::api_path::with_query;
+use crate::console::printout::{OutputFormat, Printout};
 use crate::environment::Environment;
 use crate::environment::offline::{RestoreArgs, StoppedChange};
 use crate::error::ClientError;
@@ -46,13 +47,11 @@ async fn save(args: &SnapshotSave, env: &mut Environment) -> Result<ExitStatus, 
     file.publish()?;
     let (path, revision, bytes) = (args.file.display(), saved.revision, saved.bytes);
 
-    match env.console.screen() {
-        Some(screen) => env.console.show(views::snapshot::saved(screen, &path.to_string(), bytes)),
-        None => {
-            env.console.out(&format!("Saved {path}: revision {revision}, {bytes} bytes, verified.\n"));
-            env.console.err(format!("{SECOND_FILE}\n"));
-        }
-    }
+    let printout = Printout::default()
+        .for_pipe(|| format!("Saved {path}: revision {revision}, {bytes} bytes, verified.\n"))
+        .pipe_note(SECOND_FILE)
+        .for_terminal(|screen| views::snapshot::saved(screen, &path.to_string(), bytes));
+    env.console.print(printout);
     Ok(ExitStatus::Success)
 }
 
@@ -72,14 +71,17 @@ fn status(args: &SnapshotStatus, env: &mut Environment) -> Result<ExitStatus, Co
     let info = (env.offline.inspect)(&args.file)?;
     drop(activity);
 
+    let format = args.format.output;
     let details = fields(&json!(info.file));
-    match (args.format.output, env.console.screen()) {
-        (OutputFormat::Table, Some(screen)) => env.console.show(views::snapshot::contents(screen, &info)),
-        (OutputFormat::Wide, Some(screen)) => {
-            env.console.show(views::snapshot::contents(screen, &info));
-            env.console.out(&format!("\n{details}"));
-        }
-        (format, _) => env.console.out(&render(format, &json!(info), |_| details)),
+
+    let printout = Printout::in_format(format)
+        .data(|| json!(info))
+        .for_pipe(|| details.clone())
+        .for_terminal(|screen| views::snapshot::contents(screen, &info));
+    env.console.print(printout);
+
+    if format.is_wide() && env.console.will_show_view(format) {
+        env.console.out(&format!("\n{details}"));
     }
     Ok(ExitStatus::Success)
 }
@@ -120,17 +122,16 @@ async fn restore(args: SnapshotRestore, env: &mut Environment) -> Result<ExitSta
         result["warnings"] = json!([warning.to_string()]);
         env.console.warn(warning);
     }
-    if let Some(screen) = screen_for(env, output) {
-        env.console.show(views::snapshot::restored(screen, &made));
-        return Ok(ExitStatus::Success);
-    }
 
     let next = match kept_hosts {
         Some(_) => "and wait a minute for the others:\n  appliance ctl cluster check",
         None => "then join the others, each after `appliance reset`:\n  appliance ctl token create",
     };
-    let text = format!("{details}Start this host with --data-dir {directory}, {next}\n");
-    env.console.out(&render(output, &result, |_| text));
+    let printout = Printout::in_format(output)
+        .data(|| result)
+        .for_pipe(|| format!("{details}Start this host with --data-dir {directory}, {next}\n"))
+        .for_terminal(|screen| views::snapshot::restored(screen, &made));
+    env.console.print(printout);
     Ok(ExitStatus::Success)
 }
 

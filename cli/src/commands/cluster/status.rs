@@ -9,11 +9,12 @@ use appliance_resources::Message;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
-use super::args::{OutputFlag, OutputFormat, Risk};
-use super::{cluster_error, findings, render};
+use super::args::{OutputFlag, Risk};
+use super::{cluster_error, findings};
 use crate::client::Client;
 use crate::cluster_status::advice::advice_for_check;
 use crate::cluster_status::read;
+use crate::console::printout::{OutputFormat, Printout};
 use crate::enforcement::host_states;
 use crate::enforcement::node_reports::{self, Report, not_enforced, unreported_endpoints};
 use crate::environment::Environment;
@@ -22,15 +23,16 @@ use crate::exit::{CommandError, ExitStatus};
 use crate::object;
 use crate::output::cluster_status;
 use crate::views::cluster::health;
-use crate::views::page::Span;
+use crate::views::page::{Page, Span};
+use crate::views::screen::Screen;
 
 /// Upper limit for the objects that are listed as not enforced.
 const REFUSED_MAX: usize = 20;
 
 pub(crate) async fn run(args: &OutputFlag, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
-    let is_view =
-        env.console.screen().is_some() && !matches!(args.output, OutputFormat::Json | OutputFormat::Yaml);
+    let format = args.output;
+    let is_view = env.console.will_show_view(format);
     let (answer, mut status, without_quorum) = best_status(&client, is_view).await?;
     if !without_quorum.is_empty() {
         env.console.err(format!(
@@ -40,37 +42,48 @@ pub(crate) async fn run(args: &OutputFlag, env: &mut Environment) -> Result<Exit
         ));
     }
 
-    match (args.output, env.console.screen()) {
-        (OutputFormat::Json | OutputFormat::Yaml, _) => {
-            env.console.out(&render(args.output, &answer, |_| String::new()))
-        }
-        (_, Some(screen)) => {
-            let (problems, uncovered) = examine(&client, &mut status, &[], env.now).await;
-            let mut notes = [Message::all_received(&status.note_parts, &status.notes), uncovered].concat();
-            notes.extend(findings::of_sites(&status));
-            notes.extend(idle_rules(&status, false));
+    // The view and the text need different facts from the node.
+    let mut printout = Printout::in_format(format).data(|| answer);
+    if is_view {
+        let (problems, uncovered) = examine(&client, &mut status, &[], env.now).await;
+        let details = format.is_wide().then(|| cluster_status::details(&status, env.now, true));
+        let status = &status;
 
-            let mut page = health::status(screen, &status, &problems.for_people(), &notes);
-            if args.output == OutputFormat::Wide {
-                page.separate();
-                for line in cluster_status::details(&status, env.now, true).for_people().lines() {
-                    page.verbatim(0, &Span::plain(line.trim_end()));
-                }
-            }
-            env.console.show(page);
-        }
-        (_, None) => {
-            let (reports, refused) = read_reports(&client, &status).await;
-            let uncovered = limited(reports.iter().filter_map(node_reports::uncovered));
-            let is_wide = args.output == OutputFormat::Wide;
+        printout = printout
+            .for_terminal(move |screen| view(screen, status, &problems.for_people(), uncovered, details));
+    } else if !format.is_data() {
+        let (reports, refused) = read_reports(&client, &status).await;
+        let uncovered = limited(reports.iter().filter_map(node_reports::uncovered));
+        let text = cluster_status::status(&status, &refused, &uncovered, env.now, format.is_wide());
 
-            env.console
-                .out(&cluster_status::status(&status, &refused, &uncovered, env.now, is_wide).to_string());
-        }
+        printout = printout.for_pipe(move || text.to_string());
     }
+    env.console.print(printout);
 
     // Scripts use the exit status to check for a quorum.
     Ok(if status.quorum { ExitStatus::Success } else { ExitStatus::Failure })
+}
+
+/// `details` are the lines that `-o wide` adds.
+fn view(
+    screen: Screen,
+    status: &ClusterStatus,
+    problems: &[Message],
+    uncovered: Vec<Message>,
+    details: Option<Message>,
+) -> Page {
+    let mut notes = [Message::all_received(&status.note_parts, &status.notes), uncovered].concat();
+    notes.extend(findings::of_sites(status));
+    notes.extend(idle_rules(status, false));
+
+    let mut page = health::status(screen, status, problems, &notes);
+    if let Some(details) = details {
+        page.separate();
+        for line in details.for_people().lines() {
+            page.verbatim(0, &Span::plain(line.trim_end()));
+        }
+    }
+    page
 }
 
 pub(crate) async fn check(
@@ -84,17 +97,19 @@ pub(crate) async fn check(
     let (found, _) = examine(&client, &mut status, accepted, env.now).await;
     let problems = found.in_released_order();
 
-    match (format, env.console.screen()) {
-        (OutputFormat::Json | OutputFormat::Yaml, _) => {
-            let texts = Vec::from_iter(problems.iter().map(Message::to_string));
-            let answer = json!({"ok": problems.is_empty(), "problems": texts});
-            env.console.out(&render(format, &answer, |_| String::new()));
-        }
-        _ if problems.is_empty() && quiet => {}
-        (_, Some(screen)) => env.console.show(health::check(screen, &status, &found.for_people())),
-        _ if problems.is_empty() => env.console.say("No problems found.\n"),
-        _ => env.console.say(cluster_status::list("- ", &problems)),
-    }
+    let texts = Vec::from_iter(problems.iter().map(Message::to_string));
+    let answer = json!({"ok": problems.is_empty(), "problems": texts});
+
+    let printout = Printout::in_format(format).data(|| answer);
+    env.console.print(match problems.is_empty() && quiet {
+        true => printout,
+        false => printout
+            .for_pipe(|| match problems.is_empty() {
+                true => "No problems found.\n".to_owned(),
+                false => cluster_status::list("- ", &problems).to_string(),
+            })
+            .for_terminal(|screen| health::check(screen, &status, &found.for_people())),
+    });
 
     if status.quorum && status.voters().count() == 2 && !accepted.contains(&Risk::TwoVoters) {
         let hint = Message::from("If you have chosen to let two hosts vote: ")

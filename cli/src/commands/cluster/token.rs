@@ -5,10 +5,12 @@ use appliance_protocol::path;
 use appliance_resources::Message;
 use serde_json::json;
 
-use super::args::{OutputFormat, Token, TokenCreate};
-use super::{administer, get, print_revocation, released, render, screen_for};
+use super::args::{Token, TokenCreate};
+use super::{administer, get, print_revocation, released};
+use crate::args::cluster::OutputFlag;
 use crate::client::route::Admin;
 use crate::commands::firewall::protect::spec_of_token;
+use crate::console::printout::Printout;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::facts::token::{labels, options, protection};
@@ -16,6 +18,7 @@ use crate::output::table::Table;
 use crate::response::decode;
 use crate::views::cluster::access;
 use crate::views::page::{INDENT, Page, Span};
+use crate::views::screen::Screen;
 use crate::views::screen::Tone;
 use crate::views::words::duration;
 
@@ -31,14 +34,16 @@ const UNRESTRICTED_LINE: &str =
 pub(crate) async fn run(verb: Token, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     match verb {
         Token::Create(args) => create(&args, env).await,
-        Token::List(format) => {
+        Token::List(OutputFlag { output: format }) => {
             let answer = get(&env.client()?, path::TOKENS).await?;
             let List { items } = decode(&answer)?;
 
-            match screen_for(env, format.output) {
-                Some(screen) => env.console.show(access::tokens(screen, &items, env.now.into())),
-                None => env.console.out(&render(format.output, &answer, |wide| table(items, wide))),
-            }
+            let printout = Printout::in_format(format)
+                .data(|| answer)
+                .for_pipe(|| table(items.clone(), format.is_wide()))
+                .for_terminal(|screen| access::tokens(screen, &items, env.now.into()))
+                .without_view_if(format.is_wide());
+            env.console.print(printout);
             Ok(ExitStatus::Success)
         }
         Token::Revoke { id } => {
@@ -104,54 +109,52 @@ async fn create(args: &TokenCreate, env: &mut Environment) -> Result<ExitStatus,
     };
     let rights = if args.restricted { RESTRICTED } else { UNRESTRICTED };
 
-    let command = join_command(&issued);
-    let is_text = matches!(args.format.output, OutputFormat::Table | OutputFormat::Wide);
-    if is_text && let Some(screen) = env.console.screen() {
-        let mut page = Page::new(screen);
-        page.message(0, "On the new host, run this as root:", Tone::Strong);
-        page.separate();
-        page.verbatim(INDENT, &Span::new(command, Tone::Command));
-        page.separate();
-        page.message(
-            0,
-            format!("The token is valid for {uses}, for {}.", duration(args.ttl.as_secs())),
-            Tone::Plain,
-        );
-        if !issued.info.labels.is_empty() || issued.info.protect.is_some() {
-            let flags = protection(&TokenInfo { ephemeral_seconds: None, ..issued.info.clone() });
-            page.message(
-                0,
-                Message::from("Each host is protected when it joins, with: ").shell(flags),
-                Tone::Plain,
-            );
-        }
-        if args.restricted {
-            page.message(0, RESTRICTED_LINE, Tone::Plain);
-        } else {
-            page.message(0, UNRESTRICTED_LINE, Tone::Warning);
-        }
-        if let Some(silence) = wanted.ephemeral_seconds {
-            page.message(
-                0,
-                format!("The cluster removes a host that is silent for {}.", duration(silence)),
-                Tone::Plain,
-            );
-        }
-        env.console.show(page);
-        return Ok(ExitStatus::Success);
+    let IssuedToken { info: TokenInfo { expires, .. }, join, .. } = &issued;
+    let with_package = Message::from("# With the package, its node runs already, so use:\n");
+
+    let printout = Printout::in_format(args.format.output)
+        .data(|| answer)
+        .for_pipe(|| format!("# Valid for {uses} until {expires}. On the new host, give the token to `appliance ctl join`, or run:\n{join}\n"))
+        .pipe_note(format!("# {rights}"))
+        .pipe_note(with_package.shell(join_command(&issued)))
+        .for_terminal(|screen| view_of_new_token(screen, args, &wanted, &issued, &uses));
+    env.console.print(printout);
+    Ok(ExitStatus::Success)
+}
+
+/// `uses` says for which hosts the token is valid.
+fn view_of_new_token(
+    screen: Screen,
+    args: &TokenCreate,
+    wanted: &TokenRequest,
+    issued: &IssuedToken,
+    uses: &str,
+) -> Page {
+    let mut page = Page::new(screen);
+    page.message(0, "On the new host, run this as root:", Tone::Strong);
+    page.separate();
+    page.verbatim(INDENT, &Span::new(join_command(issued), Tone::Command));
+    page.separate();
+
+    let lifetime = duration(args.ttl.as_secs());
+    page.message(0, format!("The token is valid for {uses}, for {lifetime}."), Tone::Plain);
+
+    if !issued.info.labels.is_empty() || issued.info.protect.is_some() {
+        let flags = protection(&TokenInfo { ephemeral_seconds: None, ..issued.info.clone() });
+        let sentence = Message::from("Each host is protected when it joins, with: ").shell(flags);
+        page.message(0, sentence, Tone::Plain);
     }
 
-    let IssuedToken { info: TokenInfo { expires, .. }, join, .. } = &issued;
-    env.console.out(&render(args.format.output, &answer, |_| {
-        format!("# Valid for {uses} until {expires}. On the new host, give the token to `appliance ctl join`, or run:\n{join}\n")
-    }));
-    if is_text {
-        env.console.err(format!("# {rights}\n"));
-        env.console.err(
-            Message::from("# With the package, its node runs already, so use:\n").shell(command).then("\n"),
-        );
+    if args.restricted {
+        page.message(0, RESTRICTED_LINE, Tone::Plain);
+    } else {
+        page.message(0, UNRESTRICTED_LINE, Tone::Warning);
     }
-    Ok(ExitStatus::Success)
+
+    if let Some(silence) = wanted.ephemeral_seconds.map(duration) {
+        page.message(0, format!("The cluster removes a host that is silent for {silence}."), Tone::Plain);
+    }
+    page
 }
 
 /// The command for the new host. It works whether or not the package has started the node there.

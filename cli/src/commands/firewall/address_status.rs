@@ -6,16 +6,15 @@ use appliance_analysis::blocked_address::Cause;
 use appliance_protocol::queries::exposure::AddressStatus;
 use appliance_resources::expiry::Time;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
-use appliance_resources::yaml;
 use serde_json::json;
 
-use crate::args::cluster::OutputFormat;
 use crate::client::Client;
 use crate::client::route::Query;
 use crate::commands::stored;
+use crate::console::printout::{OutputFormat, Printout};
 use crate::environment::Environment;
 use crate::exit::CommandError;
-use crate::output::{self, printable};
+use crate::output::printable;
 use crate::response::decode;
 use crate::views::page::{INDENT, Page, Span};
 use crate::views::screen::{Mark, Screen, Tone};
@@ -27,22 +26,17 @@ pub(super) async fn print(
     address: IpAddr,
     format: OutputFormat,
 ) -> Result<(), CommandError> {
-    let is_view =
-        env.console.screen().is_some() && !matches!(format, OutputFormat::Json | OutputFormat::Yaml);
-    let parameters = if is_view { "view=true" } else { "" };
-    let status = stored::query(client, Query::Exposures, parameters, json!({"address": address})).await?;
+    let parameters = if env.console.will_show_view(format) { "view=true" } else { "" };
+    let response = stored::query(client, Query::Exposures, parameters, json!({"address": address})).await?;
+    let status: AddressStatus = decode(&response)?;
 
-    match (format, env.console.screen()) {
-        (OutputFormat::Json, _) => env.console.out(&output::json::render(&status)),
-        (OutputFormat::Yaml, _) => env.console.out(&yaml::write(&status)),
-        (_, Some(screen)) => env.console.show(view(screen, &decode(&status)?, env.now.into())),
-        (_, None) => {
-            let status: AddressStatus = decode(&status)?;
-            env.console.out(&describe(&status));
-            status.remarks.obstacles.into_iter().for_each(|obstacle| env.console.warn(obstacle));
-            status.remarks.block_gap.into_iter().for_each(|gap| env.console.warn(gap));
-        }
-    }
+    let printout = Printout::in_format(format)
+        .data(|| response)
+        .for_pipe(|| describe(&status))
+        .pipe_warnings(&status.remarks.obstacles)
+        .pipe_warnings(&status.remarks.block_gap)
+        .for_terminal(|screen| view(screen, &status, env.now.into()));
+    env.console.print(printout);
     Ok(())
 }
 

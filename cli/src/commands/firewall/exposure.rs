@@ -9,7 +9,6 @@ use serde_json::Value;
 use crate::client::Client;
 use crate::client::route::Query;
 use crate::commands::stored;
-use crate::environment::Environment;
 use crate::exit::CommandError;
 
 /// What the node adds to the released fields of an Exposure. An older node adds nothing.
@@ -56,12 +55,10 @@ pub(super) async fn ask_with(
 }
 
 /// The text in a pipe stays as it was released, so a script gets the remarks as warnings.
-pub(super) fn warn_of_remarks(env: &mut Environment, hosts: &[HostExposure]) {
-    for host in hosts {
-        for remark in &host.remarks {
-            env.console.warn(printable(&format!("on {}, {}", host.name, remark.text)));
-        }
-    }
+pub(super) fn remarks(hosts: &[HostExposure]) -> Vec<String> {
+    let remarks = hosts.iter().flat_map(|host| host.remarks.iter().map(move |remark| (host, remark)));
+
+    remarks.map(|(host, remark)| printable(&format!("on {}, {}", host.name, remark.text))).collect()
 }
 
 /// This process may look into more processes than the node.

@@ -10,18 +10,18 @@ use appliance_resources::yaml;
 use serde_json::{Value, json};
 
 use super::random_ports::{self, HostPort};
-use crate::args::cluster::OutputFormat;
 use crate::args::port_filter::PortFilter;
 use crate::args::traffic::{FlowFlags, Verdict};
 use crate::client::Client;
 use crate::client::route::Query;
 use crate::commands::stored;
+use crate::console::printout::{OutputFormat, Printout};
 use crate::duration::age;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::fleet;
 use crate::output::table::{self, Table};
-use crate::output::{self, first_names, printable};
+use crate::output::{first_names, printable};
 use crate::response::decode;
 use crate::views::flows::{self as view, Wanted};
 
@@ -78,11 +78,8 @@ async fn run(
         is_wide: args.format.output == OutputFormat::Wide,
         rows_max: args.limit.into(),
     };
-    let screen = env
-        .console
-        .screen()
-        .filter(|_| matches!(args.format.output, OutputFormat::Table | OutputFormat::Wide));
-    if screen.is_some() {
+    let is_view = env.console.will_show_view(args.format.output);
+    if is_view {
         filter.scans |= args.all;
         filter.limit += UNLISTED_MAX;
     }
@@ -90,15 +87,14 @@ async fn run(
     let client = env.client()?;
     let hosts = fleet::resolve(&client, &[&args.hosts[..], &args.host].concat()).await?;
     let spec = json!({"hosts": hosts, "filter": filter});
-    if screen.is_some() && wanted.has_allowed && !wanted.has_noise {
+    if is_view && wanted.has_allowed && !wanted.has_noise {
         wanted.cluster_servers = cluster_servers(&client).await;
     }
     if args.watch {
         return watch(args, env, &client, &spec, &wanted).await;
     }
 
-    let is_data = matches!(args.format.output, OutputFormat::Json | OutputFormat::Yaml);
-    let parameters = if is_data { "" } else { "advice=true" };
+    let parameters = if args.format.output.is_data() { "" } else { "advice=true" };
     let answer = stored::query(&client, Query::Traffics, parameters, spec).await?;
     let mut status: TrafficStatus = decode(&answer)?;
     let advised =
@@ -107,7 +103,7 @@ async fn run(
         random_ports::warn(&mut env.console, &client, advised.filter_map(local_port).collect()).await;
 
     // A pipe keeps the command for a random port, because its text must not change.
-    if screen.is_some() {
+    if is_view {
         for flow in &mut status.traffic.flows {
             if local_port(flow).is_some_and(|port| random.contains(&port)) {
                 flow.description.remedy = None;
@@ -115,13 +111,14 @@ async fn run(
         }
     }
 
-    match (args.format.output, screen) {
-        (OutputFormat::Json, _) => env.console.out(&output::json::render(&answer)),
-        (OutputFormat::Yaml, _) => env.console.out(&yaml::write(&answer)),
-        _ if status.hosts == 0 => {}
-        (_, Some(screen)) => env.console.show(view::render(screen, &status.traffic, &wanted)),
-        (_, None) => env.console.out(&report(&status.traffic, wanted.is_wide, filter.names_flows())),
+    let mut printout = Printout::in_format(args.format.output).data(|| answer);
+    if status.hosts > 0 {
+        printout = printout
+            .for_pipe(|| report(&status.traffic, wanted.is_wide, filter.names_flows()))
+            .for_terminal(|screen| view::render(screen, &status.traffic, &wanted));
     }
+    env.console.print(printout);
+
     status.remarks.iter().for_each(|remark| env.console.warn(printable(remark)));
     warn_of_unknown(env, &status.unknown);
     Ok(if status.hosts == 0 { ExitStatus::Failure } else { ExitStatus::Success })
@@ -174,27 +171,20 @@ async fn watch(
             now.insert(id, state);
             changed.extend(is_changed.then_some(flow));
         }
-        let rows = || changed.iter().map(|flow| row(flow, true));
-        let text: String = match (args.format.output, env.console.screen()) {
-            (OutputFormat::Json, _) => changed.iter().map(|flow| format!("{}\n", json!(flow))).collect(),
-            (OutputFormat::Yaml, _) => {
+
+        let text = || match args.format.output {
+            OutputFormat::Json => changed.iter().map(|flow| format!("{}\n", json!(flow))).collect(),
+            OutputFormat::Yaml => {
                 changed.iter().map(|flow| format!("---\n{}", yaml::write(&json!(flow)))).collect()
             }
-            (_, Some(screen)) => {
-                env.console.show(view::lines(screen, &changed, wanted));
-                String::new()
-            }
-            _ if known.is_none() => {
-                let table = Table::new(&HEADINGS, rows().collect());
-                widths = table.widths();
-                table.render_without_end(&widths)
-            }
-            _ => {
-                rows().for_each(|row| table::widen(&mut widths, &row));
-                rows().map(|row| table::line(&row, &widths)).collect()
-            }
+            _ => next_rows(&changed, &mut widths),
         };
-        env.console.out(&text);
+        let printout = Printout::default()
+            .for_pipe(text)
+            .for_terminal(|screen| view::lines(screen, &changed, wanted))
+            .without_view_if(args.format.output.is_data());
+        env.console.print(printout);
+
         if unknown != status.unknown {
             warn_of_unknown(env, &status.unknown);
             env.console.print_warnings();
@@ -203,6 +193,20 @@ async fn watch(
         tokio::time::sleep(WATCH_INTERVAL).await;
     }
     Ok(ExitStatus::Success)
+}
+
+/// The next part of the table of a watch. `widths` is empty before the first part, which has the headings.
+fn next_rows(flows: &[Flow], widths: &mut Vec<usize>) -> String {
+    let rows = Vec::from_iter(flows.iter().map(|flow| row(flow, true)));
+
+    if widths.is_empty() {
+        let table = Table::new(&HEADINGS, rows);
+        *widths = table.widths();
+        return table.render_without_end(widths);
+    }
+
+    rows.iter().for_each(|row| table::widen(widths, row));
+    rows.iter().map(|row| table::line(row, widths)).collect()
 }
 
 /// The text for a pipe. It advises a rule for a broadcast only if the filter `names_flows`.

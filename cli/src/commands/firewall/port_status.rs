@@ -4,12 +4,11 @@ use appliance_analysis::exposure::{HostExposure, PortRemark};
 use appliance_resources::packet::{ECHO_REQUEST, ICMP, TCP, UDP};
 use serde_json::{Value, json};
 
-use super::exposure::{Extra, ask_with, warn_of_remarks};
-use crate::args::cluster::OutputFormat;
+use super::exposure::{Extra, ask_with, remarks};
 use crate::args::firewall::Status;
 use crate::args::port_filter::PortFilter;
 use crate::client::Client;
-use crate::commands::output_format::render;
+use crate::console::printout::{OutputFormat, Printout};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::facts::host;
@@ -82,26 +81,20 @@ pub(super) async fn print(
     let is_wide = args.format.output != OutputFormat::Table;
     let hosts = Vec::from_iter(status.hosts.iter().map(|host| (host, rows(host, port, is_wide))));
 
-    if matches!(args.format.output, OutputFormat::Json | OutputFormat::Yaml) {
-        let items =
-            Vec::from_iter(hosts.iter().flat_map(|(host, rows)| rows.iter().map(|row| as_data(host, row))));
-        let trial = status.trial.as_ref().map(|trial| &trial.name);
-        env.console
-            .out(&render(args.format.output, &json!({"items": items, "trial": trial}), |_| String::new()));
-    } else {
-        let screen = env.console.screen();
-        let mut page =
-            views::port_status::render(screen.unwrap_or(Screen::PLAIN), &status, &hosts, env.now.into());
+    let items = hosts.iter().flat_map(|(host, rows)| rows.iter().map(|row| as_data(host, row)));
+    let trial = status.trial.as_ref().map(|trial| &trial.name);
+    let table = |screen| views::port_status::render(screen, &status, &hosts, env.now.into());
 
-        if screen.is_some() {
+    let printout = Printout::in_format(args.format.output)
+        .data(|| json!({"items": Vec::from_iter(items), "trial": trial}))
+        .for_pipe(|| table(Screen::PLAIN).finish())
+        .pipe_warnings(remarks(&status.hosts))
+        .for_terminal(|screen| {
+            let mut page = table(screen);
             status.hosts.iter().for_each(|host| views::status::remarks(&mut page, host));
-        }
-        env.console.show(page);
-
-        if screen.is_none() {
-            warn_of_remarks(env, &status.hosts);
-        }
-    }
+            page
+        });
+    env.console.print(printout);
     Ok(ExitStatus::Success)
 }
 

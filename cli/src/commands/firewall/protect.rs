@@ -11,6 +11,7 @@ use super::{exposure, rule};
 use crate::args::firewall::{ChangeFlags, Protect, Unprotect};
 use crate::args::protect_options::ProtectOptions;
 use crate::client::Client;
+use crate::console::printout::{OutputFormat, Printout};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::facts::preview::{Keep, notes};
@@ -140,17 +141,25 @@ pub(super) async fn show_preview(
     let text = |words| String::from_iter(hosts.iter().map(|host| preview::render(host, keep, words)));
     let view = PlanView { hosts: &hosts, ..PlanView::default() };
     let unshown_advice = if plan.is_some() { Vec::new() } else { kubernetes_advice };
-    match (plan, env.console.screen()) {
+    match plan {
         _ if prints_objects => env.console.err(text(Message::for_people)),
-        (Some(shown), _) => {
+        Some(shown) => {
             if is_import(&command.spec) && !shown.plan.is_empty() {
                 env.console.say("The column NOW leaves out the rules of the other firewall.\n");
             }
             shown.show_as_paragraph(env, view);
         }
-        (None, Some(screen)) if planned.changed == Some(false) => env.console.show(view.without_plan(screen)),
-        (None, Some(_)) => env.console.out(&text(Message::for_people)),
-        (None, None) => env.console.out(&text(Message::to_string)),
+        None => {
+            // An older node sends no plan, so a person gets the text of a pipe, but with the better words.
+            let is_for_person = env.console.will_show_view(OutputFormat::Table);
+            let words = if is_for_person { Message::for_people } else { Message::to_string };
+
+            let printout = Printout::default()
+                .for_pipe(|| text(words))
+                .for_terminal(|screen| view.without_plan(screen))
+                .without_view_if(planned.changed != Some(false));
+            env.console.print(printout);
+        }
     }
 
     for (names, facts) in notes(&hosts) {

@@ -5,10 +5,10 @@ use serde_json::json;
 
 use super::exposure::{self, Extra};
 use crate::args::rules_file::{Report, ReportFormat};
+use crate::console::printout::{OutputFormat, Printout};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-use crate::output::{self, report};
-use crate::views::page::Page;
+use crate::output::report;
 use crate::{facts, fleet, views};
 
 pub(crate) async fn run(args: &Report, env: &mut Environment) -> Result<ExitStatus, CommandError> {
@@ -19,10 +19,11 @@ pub(crate) async fn run(args: &Report, env: &mut Environment) -> Result<ExitStat
         env.console.warn(format!("the report includes the open trial {}", trial.name));
     }
 
-    let mut page =
-        if matches!(args.output, ReportFormat::Table) { env.console.screen().map(Page::new) } else { None };
-    let extra = if page.is_some() { Extra::Tables } else { Extra::Words };
+    let format = if args.output == ReportFormat::Json { OutputFormat::Json } else { OutputFormat::Table };
+    let is_view = args.output == ReportFormat::Table && env.console.will_show_view(format);
+    let extra = if is_view { Extra::Tables } else { Extra::Words };
 
+    let mut viewed = Vec::new();
     let mut rows = Vec::new();
     let activity = client.progress().begin("");
     for (done, summary) in all.hosts.iter().enumerate() {
@@ -34,23 +35,21 @@ pub(crate) async fn run(args: &Report, env: &mut Environment) -> Result<ExitStat
                 env.console.warn(Message::from(format!("{}: ", host.name)).then(problem));
             }
             rows.extend(facts::report::of_host(&host, env.now));
-
-            // An older node sends no tables, so a terminal gets the text of a pipe.
-            match (&mut page, &host.access) {
-                (Some(page), Some(table)) => views::report::add_host(page, &host, table, env.now.into()),
-                _ => page = None,
-            }
+            viewed.extend(is_view.then_some(host));
         }
     }
     drop(activity);
 
-    match (args.output, page) {
-        (ReportFormat::Table, Some(page)) => env.console.show(page),
-        (ReportFormat::Table, None) => env.console.out(&report::table(&rows)),
-        (ReportFormat::Csv, _) => env.console.out(&report::as_csv(&rows)),
-        (ReportFormat::Json, _) => {
-            env.console.out(&output::json::render(&json!({"revision": all.revision, "ports": rows})))
-        }
-    }
+    // An older node sends no tables, so a terminal gets the text of a pipe.
+    let has_view = is_view && viewed.iter().all(|host| host.access.is_some());
+
+    let printout = Printout::in_format(format)
+        .data(|| json!({"revision": all.revision, "ports": rows}))
+        .for_pipe(
+            || if args.output == ReportFormat::Csv { report::as_csv(&rows) } else { report::table(&rows) },
+        )
+        .for_terminal(|screen| views::report::render(screen, &viewed, env.now.into()))
+        .without_view_if(!has_view);
+    env.console.print(printout);
     Ok(ExitStatus::Success)
 }

@@ -14,6 +14,7 @@ use crate::client::route::{DryRunOnly, Permit};
 use crate::commands::trial::automatic::{self, DURATION};
 use crate::commands::trial::start::{self, Started};
 use crate::console::outcome::WayBack;
+use crate::console::printout::{OutputFormat, Printout};
 use crate::enforcement::{tick, wait};
 use crate::environment::Environment;
 use crate::error::ClientError;
@@ -81,7 +82,9 @@ impl Command {
         };
 
         self.spec.show_objects |= flags.impact;
-        env.console.omits_plan_warnings |= flags.impact && env.console.screen().is_some();
+        if flags.impact {
+            env.console.expect_plan();
+        }
         let status = self.write(env, &checked).await?;
         self.report(env, flags, &status).await?;
         if flags.impact {
@@ -112,7 +115,7 @@ impl Command {
         let enforced = wait::until_enforced(&self.client, &waiting, revision, &[]);
 
         // A script reads at once that the change is stored. A tick says that it is in force.
-        if env.console.screen().is_none() {
+        if !env.console.will_show_view(OutputFormat::Table) {
             print(env, flags, status);
             return enforced.await;
         }
@@ -139,7 +142,10 @@ impl Command {
 
     /// The plan for a terminal, unless nothing changes. An error of the dry run is left to the write.
     pub(crate) async fn plan(&mut self, env: &mut Environment, is_wide: bool) -> Option<Planned> {
-        env.console.screen()?;
+        if !env.console.will_show_view(OutputFormat::Table) {
+            return None;
+        }
+
         let changes = self.changes().await.ok()?;
         if changes.is_empty() {
             return None;
@@ -229,7 +235,7 @@ impl Command {
 
     /// A terminal shows each rule of an import once. Scripts read the result of each rule from a pipe.
     fn without_listed_rules(&self, env: &Environment, mut status: CommandStatus) -> CommandStatus {
-        if is_import(&self.spec) && env.console.screen().is_some() {
+        if is_import(&self.spec) && env.console.will_show_view(OutputFormat::Table) {
             views::change::summarise_imported_rules(&mut status);
         }
         status
@@ -347,13 +353,16 @@ pub(super) fn print(env: &mut Environment, flags: &ChangeFlags, status: &Command
     if flags.impact {
         env.console.outcome().note_preview(&views::change::preview(status, env.now.into()).join("\n"));
     }
-    if let (Some(screen), None) = (env.console.screen(), flags.objects()) {
-        let missing = env.console.outcome().take_missing();
-        return env.console.show(views::change::results(screen, status, made, missing, env.now.into()));
-    }
 
     let text: String = status.messages.iter().map(|line| format!("{line}{}\n", made.suffix())).collect();
-    let Some(format) = flags.objects() else { return env.console.out(&text) };
+    let Some(format) = flags.objects() else {
+        let outcome = env.console.outcome();
+        let view =
+            |screen| views::change::results(screen, status, made, outcome.take_missing(), env.now.into());
+
+        return env.console.print(Printout::default().for_pipe(|| text).for_terminal(view));
+    };
+
     env.console.err(&text);
     env.console.out(&match format {
         ObjectFormat::Yaml => status.objects.iter().map(yaml::write).collect::<Vec<_>>().join("---\n"),

@@ -1,15 +1,15 @@
 //! `services`: the names that `allow` and `deny` take on this machine. It needs no node.
 
 use appliance_planner::ports::Ports;
-use appliance_resources::{Message, yaml};
+use appliance_resources::Message;
 use serde_json::json;
 
-use crate::args::cluster::OutputFormat;
 use crate::args::firewall::ListServices;
+use crate::console::printout::Printout;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
+use crate::output::printable;
 use crate::output::table::Table;
-use crate::output::{self, printable};
 use crate::services::{self, Services};
 use crate::views::page::{INDENT, Page};
 use crate::views::screen::{Screen, Tone};
@@ -44,25 +44,23 @@ pub(crate) fn run(args: &ListServices, env: &mut Environment) -> Result<ExitStat
         rows.iter_mut().for_each(|row| row.notes.retain(|note| !services.unread().contains(note)));
     }
 
-    let data = json!({"services": Vec::from_iter(rows.iter().map(Row::data))});
-    match (args.format.output, env.console.screen()) {
-        (OutputFormat::Json, _) => env.console.out(&output::json::render(&data)),
-        (OutputFormat::Yaml, _) => env.console.out(&yaml::write(&data)),
-        (format, Some(screen)) => {
-            env.console.show(view(screen, &rows, !is_list || format == OutputFormat::Wide))
-        }
-        (_, None) => {
-            let cells = |row: &Row<'_>| {
-                [row.name, &row.port_list(), &row.source, &row.notes.join(". ")].map(printable).into()
-            };
-            let table = Table::new(&["NAME", "PORTS", "SOURCE", "NOTES"], rows.iter().map(cells).collect());
-            let text = table.render();
-
-            // The notes are long, and the table would pad each line to their width.
-            env.console.out(&String::from_iter(text.lines().map(|line| format!("{}\n", line.trim_end()))));
-        }
-    }
+    let format = args.format.output;
+    let printout = Printout::in_format(format)
+        .data(|| json!({"services": Vec::from_iter(rows.iter().map(Row::data))}))
+        .for_pipe(|| table(&rows))
+        .for_terminal(|screen| view(screen, &rows, !is_list || format.is_wide()));
+    env.console.print(printout);
     Ok(ExitStatus::Success)
+}
+
+fn table(rows: &[Row<'_>]) -> String {
+    let cells = |row: &Row<'_>| {
+        [row.name, &row.port_list(), &row.source, &row.notes.join(". ")].map(printable).into()
+    };
+    let table = Table::new(&["NAME", "PORTS", "SOURCE", "NOTES"], rows.iter().map(cells).collect());
+
+    // The notes are long, and the table would pad each line to their width.
+    table.render().lines().map(|line| format!("{}\n", line.trim_end())).collect()
 }
 
 impl Row<'_> {

@@ -5,17 +5,17 @@ use appliance_analysis::traffic::{Direction, Filter, Outcome};
 use appliance_protocol::queries::traffic::TrafficStatus;
 use appliance_resources::network::CLOSE_FORWARDING_FIRST;
 use appliance_resources::protection::FORWARD;
-use appliance_resources::yaml;
 use serde_json::json;
 use tokio::time::timeout;
 
-use super::exposure::{Extra, ask_with, warn_of_remarks};
+use super::exposure::{Extra, ask_with, remarks};
 use super::{address_status, port_status};
-use crate::args::cluster::{OutputFlag, OutputFormat};
+use crate::args::cluster::OutputFlag;
 use crate::args::firewall::Status;
 use crate::client::Client;
 use crate::client::route::Query;
 use crate::commands::{repeat, stored};
+use crate::console::printout::{OutputFormat, Printout};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::response::decode;
@@ -42,14 +42,15 @@ async fn show(args: &Status, env: &mut Environment) -> Result<ExitStatus, Comman
         return port_status::print(env, &client, &hosts, port, args).await;
     }
 
-    let is_text = !matches!(args.format.output, OutputFormat::Json | OutputFormat::Yaml);
-    let extra = if is_text && env.console.screen().is_some() { Extra::Tables } else { Extra::Remarks };
+    let format = args.format.output;
+    let is_view = env.console.will_show_view(format);
+    let extra = if is_view { Extra::Tables } else { Extra::Remarks };
     let status = ask_with(&client, json!({"hosts": hosts, "all": args.all}), extra).await;
 
     // A host can have an address or a word of ufw as its name, so the node is asked for that host first.
     if let (Err(_), [word]) = (&status, &args.hosts[..]) {
         if let Ok(address) = word.parse() {
-            address_status::print(env, &client, address, args.format.output).await?;
+            address_status::print(env, &client, address, format).await?;
             return Ok(ExitStatus::Success);
         }
         if ["verbose", "numbered"].contains(&word.as_str()) {
@@ -61,35 +62,37 @@ async fn show(args: &Status, env: &mut Environment) -> Result<ExitStatus, Comman
     }
 
     let status = status?;
-    let now = env.now.into();
-    let is_wide = args.format.output == OutputFormat::Wide;
-    let limit = |limit| if is_wide { usize::MAX } else { limit };
     let one_host = if status.hosts.len() == 1 && !args.all { status.hosts.first() } else { None };
 
     // An older node sends no tables, so a terminal gets the text of a pipe.
-    let screen =
-        if status.hosts.iter().all(|host| host.access.is_some()) { env.console.screen() } else { None };
-
-    match (args.format.output, screen, one_host) {
-        (OutputFormat::Json, _, _) => env.console.out(&output::json::render(&json!(status))),
-        (OutputFormat::Yaml, _, _) => env.console.out(&yaml::write(&json!(status))),
-        (_, None, Some(host)) => env.console.out(&output::status::of_one_host(&status, host, now, limit)),
-        (_, None, None) => env.console.out(&output::status::of_all_hosts(&status, now, limit)),
-        (_, Some(screen), Some(host)) => {
-            let denied =
-                timeout(env.context_timeout, denied_packets(&client, host)).await.unwrap_or_default();
-            env.console.show(views::status::of_one_host(screen, &status, host, &denied, now, is_wide));
+    let has_view = is_view && status.hosts.iter().all(|host| host.access.is_some());
+    let mut denied = DeniedPackets::new();
+    let mut members = Vec::new();
+    match one_host {
+        _ if !has_view => {}
+        Some(host) => {
+            denied = timeout(env.context_timeout, denied_packets(&client, host)).await.unwrap_or_default()
         }
-        (_, Some(screen), None) => {
-            let members = fleet::members(&client).await;
-            env.console.show(views::hosts::render(screen, &status, &members, now, limit));
-        }
+        None => members = fleet::members(&client).await,
     }
 
-    if is_text && screen.is_none() {
-        warn_of_remarks(env, &status.hosts);
-    }
-    if is_text && let Some(host) = one_host {
+    let now = env.now.into();
+    let limit = |limit| if format.is_wide() { usize::MAX } else { limit };
+    let printout = Printout::in_format(format)
+        .data(|| json!(status))
+        .for_pipe(|| match one_host {
+            Some(host) => output::status::of_one_host(&status, host, now, limit),
+            None => output::status::of_all_hosts(&status, now, limit),
+        })
+        .pipe_warnings(remarks(&status.hosts))
+        .for_terminal(|screen| match one_host {
+            Some(host) => views::status::of_one_host(screen, &status, host, &denied, now, format.is_wide()),
+            None => views::hosts::render(screen, &status, &members, now, limit),
+        })
+        .without_view_if(!has_view);
+    env.console.print(printout);
+
+    if let Some(host) = one_host.filter(|_| !format.is_data()) {
         warn_of_ipv6_settings(env, host);
     }
     Ok(ExitStatus::Success)

@@ -26,6 +26,7 @@ use crate::args::trial::TrialFlags;
 use crate::client::route::Query;
 use crate::commands::stored;
 use crate::commands::trial::start;
+use crate::console::printout::Printout;
 use crate::duration::age;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
@@ -74,18 +75,19 @@ pub(crate) async fn run(args: &Suggest, env: &mut Environment) -> Result<ExitSta
     }
     let policy = policy(&to.values().concat(), &selector, &suggestion);
     if !args.enforce {
-        match env.console.screen() {
-            Some(screen) => {
+        let words = env.words.iter().skip(1).skip_while(|word| *word == "ctl").map(String::as_str);
+        let advice =
+            Message::from("Read them, because they also allow what should not have happened. To try them: ")
+                .ctl(quoted_words(words.chain(["--enforce"])));
+
+        let printout = Printout::default()
+            .for_pipe(|| head(&suggestion) + &as_manifest(&policy, &suggestion))
+            .for_terminal(|screen| {
                 let mut page = view(screen, &to, &suggestion);
-                let words = env.words.iter().skip(1).skip_while(|word| *word == "ctl").map(String::as_str);
-                let advice =
-                    "Read them, because they also allow what should not have happened. To try them: ";
-                let command = quoted_words(words.chain(["--enforce"]));
-                page.message(INDENT, Message::from(advice).ctl(command), Tone::Plain);
-                env.console.show(page);
-            }
-            None => env.console.out(&(head(&suggestion) + &as_manifest(&policy, &suggestion))),
-        }
+                page.message(INDENT, advice, Tone::Plain);
+                page
+            });
+        env.console.print(printout);
         return Ok(ExitStatus::Success);
     }
 
@@ -122,10 +124,9 @@ async fn enforce(
         Some(policy) => as_commands(hosts, suggestion, &policy.spec)? + &as_manifest(policy, suggestion),
         None => as_commands(hosts, suggestion, &PolicySpec::default())?,
     };
-    match env.console.screen() {
-        Some(screen) => env.console.show(view(screen, hosts, suggestion)),
-        None => env.console.out(&(head(suggestion) + &rules)),
-    }
+    let printout = Printout::default().for_pipe(|| head(suggestion) + &rules);
+    env.console.print(printout.for_terminal(|screen| view(screen, hosts, suggestion)));
+
     for warning in &plan.warnings {
         env.console.warn(warning.text());
     }

@@ -3,20 +3,19 @@
 use appliance_analysis::words;
 use appliance_protocol::queries::rule_usage::{PolicyUsage, RuleMatches, RuleUsageStatus};
 use appliance_resources::packet::origin::Reference;
-use appliance_resources::yaml;
 use serde_json::{Value, json};
 
 use super::flows::warn_of_unknown;
-use crate::args::cluster::OutputFormat;
 use crate::args::traffic::Unused;
 use crate::client::route::Query;
 use crate::commands::stored;
+use crate::console::printout::Printout;
 use crate::duration::age;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::facts::rule_cells::cells;
+use crate::output::first_names;
 use crate::output::table::Table;
-use crate::output::{self, first_names};
 use crate::response::decode;
 use crate::views::page::Page;
 use crate::views::screen::{Screen, Tone};
@@ -46,20 +45,21 @@ pub(crate) async fn run(args: &Unused, env: &mut Environment) -> Result<ExitStat
         unused.extend(policy.rules.iter().filter(|rule| rule.unused).map(|rule| (policy, rule)));
     }
 
-    let answer = json!({"policies": received, "unknown": unknown});
-    match (args.format.output, env.console.screen()) {
-        (OutputFormat::Json, _) => env.console.out(&output::json::render(&answer)),
-        (OutputFormat::Yaml, _) => env.console.out(&yaml::write(&answer)),
-        _ if unused.is_empty() => {
-            env.console.out(&format!("No rule was watched for {} without a match.\n", age(seconds)))
+    let text = || {
+        if unused.is_empty() {
+            return format!("No rule was watched for {} without a match.\n", age(seconds));
         }
-        (_, Some(screen)) => env.console.show(view(screen, &unused)),
-        (_, None) => {
-            let rows = unused.into_iter().map(|(policy, rule)| row(policy, rule)).collect();
-            env.console
-                .out(&Table::new(&["POLICY", "RULE", "PORT", "ACTION", "FROM", "LAST MATCH"], rows).render());
-        }
-    }
+
+        let rows = unused.iter().map(|(policy, rule)| row(policy, rule)).collect();
+        Table::new(&["POLICY", "RULE", "PORT", "ACTION", "FROM", "LAST MATCH"], rows).render()
+    };
+    let printout = Printout::in_format(args.format.output)
+        .data(|| json!({"policies": received, "unknown": unknown}))
+        .for_pipe(text)
+        .for_terminal(|screen| view(screen, &unused))
+        .without_view_if(unused.is_empty());
+    env.console.print(printout);
+
     warn_of_unknown(env, &unknown);
     Ok(ExitStatus::Success)
 }

@@ -7,6 +7,7 @@ use appliance_resources::{Kind, ResourceKey};
 use crate::client::api_path::object_path;
 use crate::cluster_status;
 use crate::commands::cluster::status::examine;
+use crate::console::printout::{OutputFormat, Printout};
 use crate::duration::humanize;
 use crate::enforcement::node_reports::{Entry, Report};
 use crate::environment::Environment;
@@ -17,17 +18,18 @@ use crate::views::cluster::health;
 
 pub(super) async fn run(env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
-    let screen = env.console.screen();
-    let is_down =
-        if screen.is_some() { "The node does not answer.\n" } else { "Calico process is not running.\n" };
+    let is_view = env.console.will_show_view(OutputFormat::Table);
+    let is_down = if is_view { "The node does not answer.\n" } else { "Calico process is not running.\n" };
     let mut status = match client.get(path::STATUS).await {
         Ok(status) => cluster_status::read(&status)?,
         Err(error) => return Err(CommandError::from(error).context(is_down)),
     };
 
-    if let Some(screen) = screen {
+    if is_view {
         let (problems, _) = examine(&client, &mut status, &[], env.now).await;
-        env.console.show(health::node(screen, &status, &problems.for_people()));
+        env.console.print(
+            Printout::default().for_terminal(|screen| health::node(screen, &status, &problems.for_people())),
+        );
         return Ok(ExitStatus::Success);
     }
 

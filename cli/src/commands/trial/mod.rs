@@ -26,17 +26,17 @@ use serde_json::json;
 
 use self::running::{Ended, RunningTrial};
 use self::state::State;
-use crate::args::cluster::OutputFormat;
 use crate::args::trial::{Trial, TrialName, TrialShow};
 use crate::client::Client;
 use crate::client::api_path::{collection_path, with_query};
 use crate::client::route::Query;
-use crate::commands::output_format::render;
+use crate::console::printout::Printout;
 use crate::enforcement::tick;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::facts::impact::flow_count;
 use crate::object::{self, text};
+use crate::views::page::Page;
 use crate::views::words::{countdown, since};
 use crate::write::gate::{self, Objects, danger};
 
@@ -215,17 +215,17 @@ async fn status(args: &TrialShow, env: &mut Environment) -> Result<ExitStatus, C
         for_people += &line;
     }
 
-    match args.format.output {
-        OutputFormat::Table | OutputFormat::Wide => env.console.say_either(&text, for_people),
-        format => env.console.out(&render(format, &fields, |_| text)),
-    }
+    let format = args.format.output;
+    let printout = Printout::in_format(format).data(|| fields).for_pipe(|| text);
+    env.console.print(printout.for_terminal(|screen| Page::of_prose(screen, for_people)));
+
     stopped_flows::warn(env, flows.as_ref());
     if *phase == TrialPhase::Open {
         stopped_flows::print_observed(env, &client, &trial).await;
     }
 
     // Nobody waits for the end of a detached trial, so a person learns here what is in force.
-    let is_for_person = env.console.screen().is_some() && args.format.output == OutputFormat::Table;
+    let is_for_person = env.console.will_show_view(format) && !format.is_wide();
     if has_reverted && is_for_person && args.trial.name.is_none() {
         reverted::print(env, &client, name).await;
     }

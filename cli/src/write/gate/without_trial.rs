@@ -34,7 +34,9 @@ pub(crate) struct Untried {
     takes_access: bool,
     session: Session,
     /// Whether the plan has covered all hosts whose rules change.
-    pub(crate) is_complete: bool,
+    is_complete: bool,
+    /// Whether a person has seen such a complete plan of a command for the cluster.
+    pub(crate) has_shown_plan: bool,
 }
 
 /// When the operator is asked.
@@ -106,7 +108,8 @@ impl Untried {
     ) -> Result<Untried, ClientError> {
         let risk = login_check::of_transaction(env, client, changes).await?;
         let session = Session::of(env, client);
-        let untried = Untried { risk, takes_access: false, session, is_complete: true };
+        let untried =
+            Untried { risk, takes_access: false, session, is_complete: true, has_shown_plan: false };
 
         // The check has printed the warnings that a script needs.
         if !session.is_terminal || !changes.iter().any(Change::is_about_packets) {
@@ -136,7 +139,8 @@ impl Untried {
         show(env, plan);
         env.console.warn_of(&warnings);
         let risk = login_check::print(env, logins);
-        Untried { risk, takes_access, session, is_complete }
+        let has_shown_plan = is_complete && env.console.screen().is_some();
+        Untried { risk, takes_access, session, is_complete, has_shown_plan }
     }
 
     /// Asks the operator if that is needed. The default is no.

@@ -25,6 +25,7 @@ use super::{exposure, protect};
 use crate::args::firewall::Import;
 use crate::client::Client;
 use crate::commands::stored;
+use crate::console::printout::Printout;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::facts::import::{Item, Section};
@@ -346,13 +347,14 @@ async fn next_steps(
 
 /// With `-o` and `--commands`, standard output has only the result.
 fn say(args: &Import, env: &mut Environment, sections: &[Section]) {
-    match env.console.screen() {
-        _ if args.change.objects().is_some() || args.commands => {
-            env.console.err(output::import::render(sections))
-        }
-        Some(screen) => env.console.show(views::import::render(screen, sections)),
-        None => env.console.out(&output::import::render(sections).to_string()),
+    if args.change.objects().is_some() || args.commands {
+        return env.console.err(output::import::render(sections));
     }
+
+    let printout = Printout::default()
+        .for_pipe(|| output::import::render(sections).to_string())
+        .for_terminal(|screen| views::import::render(screen, sections));
+    env.console.print(printout);
 }
 
 /// An error quotes a line of the input.

@@ -11,12 +11,13 @@ use super::protect::read_consent;
 use super::send::{self, Command};
 use crate::args::rules_file::SyncFile;
 use crate::client::route::DryRunOnly;
+use crate::console::printout::Printout;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::printable;
 use crate::views::plan::PlanView;
-use crate::views::{self, page::Page};
+use crate::views::{self};
 use crate::write::gate::WriteKind;
 
 pub(crate) async fn export(stale: bool, env: &mut Environment) -> Result<ExitStatus, CommandError> {
@@ -36,16 +37,14 @@ pub(crate) async fn sync(args: &SyncFile, env: &mut Environment) -> Result<ExitS
     let is_change = planned.changed == Some(true);
     if args.change.objects().is_some() {
         env.console.err(text(&planned.difference));
-    } else if let Some(screen) = env.console.screen() {
-        let mut page = Page::new(screen);
-        views::change::difference(&mut page, &planned);
-        env.console.show(page);
+    } else {
+        let printout = Printout::default().for_pipe(|| text(&planned.difference));
+        env.console.print(printout.for_terminal(|screen| views::change::difference(screen, None, &planned)));
+
         if let Some(plan) = command.plan(env, args.change.is_wide()).await {
             env.console.out("\n");
             plan.show_as_paragraph(env, PlanView::default());
         }
-    } else {
-        env.console.out(&text(&planned.difference));
     }
     send::warn(env, &planned);
     command.examine(env).await?;
