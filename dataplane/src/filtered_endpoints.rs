@@ -6,14 +6,12 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::nft::command::is_dormant;
-use crate::nft::fingerprint::Fingerprint;
-use crate::nft::{Kernel, Nft, NftError};
-use crate::rule_renderer::{blocks, cluster_access, names, purposes, trial_rules};
+use appliance_resources::Kind;
 
-/// The label of a rule starts with this and the name of its endpoint.
-const ENDPOINT: &str = "hep/";
-const WORKLOAD: &str = "wep/";
+use crate::nft::command::is_dormant;
+use crate::nft::fingerprint::label_in_line;
+use crate::nft::{Kernel, Nft, NftError, Purpose, RuleLabel};
+use crate::rule_renderer::{blocks, cluster_access, names, trial_rules};
 
 /// The endpoints whose packets `inet table` in the kernel filters. There are none if the table is missing or dormant.
 pub async fn in_kernel(nft: &Path, table: &str) -> Result<BTreeSet<String>, NftError> {
@@ -24,21 +22,24 @@ pub async fn in_kernel(nft: &Path, table: &str) -> Result<BTreeSet<String>, NftE
 /// The same without the endpoints that are only observed.
 pub async fn closed_in_kernel(nft: &Path, table: &str) -> Result<BTreeSet<String>, NftError> {
     let listing = Kernel::open(nft, table).text().await?.unwrap_or_default();
-    let observing = format!(": {}\"", purposes::OBSERVED);
+    Ok(closed_in_text(&listing))
+}
 
-    let mut closed = in_text(&listing);
-    for name in lasting_lines(&listing)
-        .filter(|line| line.ends_with(&observing))
-        .filter_map(|line| endpoint(line, ENDPOINT))
-    {
-        closed.remove(name);
+fn closed_in_text(text: &str) -> BTreeSet<String> {
+    let mut closed = in_text(text);
+    for label in lasting_lines(text).filter_map(label_in_line) {
+        if let RuleLabel::Endpoint { purpose: Purpose::Observed, .. } = label
+            && let Some(name) = host_endpoint(&label)
+        {
+            closed.remove(&name);
+        }
     }
-    Ok(closed)
+    closed
 }
 
 /// The endpoints whose packets a listed table or a script filters.
 pub(crate) fn in_text(text: &str) -> BTreeSet<String> {
-    lasting_lines(text).filter_map(|line| endpoint(line, ENDPOINT)).map(str::to_owned).collect()
+    lasting_lines(text).filter_map(|line| host_endpoint(&label_in_line(line)?)).collect()
 }
 
 /// Whether a listed table or a script filters an endpoint, blocks addresses, limits the ports of the cluster, or has NAT, which can be
@@ -48,7 +49,7 @@ pub(crate) fn closes_anything(text: &str) -> bool {
         Some(name) => {
             [blocks::CHAIN, cluster_access::CHAIN].contains(&name) || name.starts_with(names::NAT_PREFIX)
         }
-        None => endpoint(line, ENDPOINT).is_some() || endpoint(line, WORKLOAD).is_some(),
+        None => label_in_line(line).is_some_and(|label| label.endpoint().is_some()),
     })
 }
 
@@ -70,13 +71,9 @@ pub(crate) fn chain(line: &str) -> Option<&str> {
     line.trim_start().strip_prefix("chain ")?.split(' ').next()
 }
 
-/// The endpoint of a rule, if this program wrote the rule and its label has this prefix.
-fn endpoint<'a>(line: &'a str, prefix: &str) -> Option<&'a str> {
-    let (_, comment) = line.rsplit_once(" comment \"")?;
-    let fingerprint = comment.get(..comment.find(' ')?)?;
-    let label = comment.strip_prefix(fingerprint)?.trim_start().strip_prefix(prefix)?;
-    Fingerprint::parse(fingerprint)?;
-    label.split([' ', ':', '"']).next()
+/// The name of the HostEndpoint that a rule belongs to.
+fn host_endpoint(label: &RuleLabel) -> Option<String> {
+    label.endpoint().filter(|key| key.kind == Kind::HostEndpoint).map(|key| key.name.clone())
 }
 
 #[cfg(test)]
@@ -102,6 +99,20 @@ mod tests {
         assert_eq!(in_text(""), BTreeSet::new());
         assert_eq!(in_text(&LISTING.replace("hep/h1", "gns/h1")), BTreeSet::new());
         assert_eq!(in_text(&LISTING.replace("chain ep", "chain trial/ep")), BTreeSet::new());
+    }
+
+    #[test]
+    fn observed_endpoint_is_filtered_but_not_closed() {
+        let observed = LISTING.replace("no rule matched", "observed");
+        assert_eq!(in_text(&observed).len(), 1);
+        assert_eq!(closed_in_text(&observed), BTreeSet::new());
+        assert_eq!(closed_in_text(&LISTING.replace("no rule matched", "profile observed")).len(), 1);
+    }
+
+    #[test]
+    fn workload_endpoint_closes_something_but_is_no_host_endpoint() {
+        let of_workload = LISTING.replace("hep/h1", "wep/shop/h1");
+        assert!(closes_anything(&of_workload) && in_text(&of_workload).is_empty());
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Translates the events of one packet into stages, policies and rules.
 //!
-//! The name of a chain stands for the stage, the endpoint or the policy. The comment of a rule has its number or its purpose.
+//! The name of a chain stands for the stage, the endpoint or the policy. The label of a rule has its number or its purpose.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,18 +10,13 @@ use appliance_resources::packet::stage::{OnDeny, Stage};
 use appliance_resources::{Action, Kind, PolicyType, ResourceKey};
 
 use crate::nft::netlink::trace::{Outcome, TraceEvent};
+use crate::nft::rule_label::words;
+use crate::nft::{Purpose, RuleLabel};
 use crate::policy::Structure;
-use crate::rule_renderer::{
-    blocks, failsafe_chains, index, names, policy_chains, protected_host, purposes, samples, shared_lookups,
-    trial_rules,
-};
+use crate::rule_renderer::{blocks, failsafe_chains, index, names, samples, trial_rules};
 
 /// Steps of one packet. Beyond it, policies without a match are omitted first.
 const STEPS_MAX: usize = 64;
-
-/// The beginnings of the labels of rules that only leave a packet to another stage.
-const OTHER_STAGE: [&str; 4] =
-    [protected_host::OTHER_STAGE, purposes::FORWARDED, purposes::WORKLOAD_INTERFACE, purposes::TRANSLATED];
 
 /// What the chains in the kernel stand for.
 #[derive(Default)]
@@ -60,7 +55,7 @@ impl Enforced {
             let tier = (key.kind != Kind::Profile).then(|| rules.tier.clone());
             let step =
                 Step { tier, policy: Some(key.into()), trial: on_trial.contains(key), ..Step::default() };
-            self.inlined.insert(format!("{prefix}{}", names::object(key)), step.clone());
+            self.inlined.insert(format!("{prefix}{}", words::object(key)), step.clone());
             for direction in [PolicyType::Ingress, PolicyType::Egress] {
                 let limited = rules
                     .rules(direction)
@@ -68,7 +63,7 @@ impl Enforced {
                     .enumerate()
                     .filter(|(_, rule)| rule.options.limit.is_some());
                 for (index, rule) in limited {
-                    let chain = names::limit(key, policy_chains::direction(direction), index);
+                    let chain = names::limit(key, direction, index);
                     self.considered.insert(
                         format!("{prefix}{chain}"),
                         Step { message: rule.options.to_string(), ..step.clone() },
@@ -133,23 +128,29 @@ impl Steps {
             Outcome::Continue if considered.is_some() => Action::Log,
             _ => return,
         };
-        let comment = comment().unwrap_or_default();
+
         // The fingerprint is before the label.
-        let label = comment.split_once(' ').map_or("a rule that was replaced since", |(_, label)| label);
+        let comment = comment().unwrap_or_default();
+        let Ok(label) =
+            comment.split_once(' ').map_or("a rule that was replaced since", |(_, label)| label).parse();
         let prefix = &event.chain[..event.chain.len() - chain.len()];
-        let inlined = || enforced.inlined.get(&format!("{prefix}{}", label.splitn(3, ' ').nth(2)?));
-        let step = match considered {
-            Some(_) if label.starts_with(shared_lookups::LABEL) || label == index::ENDED => return,
-            Some(_) if label.starts_with(purposes::FULL_LIMIT) => return,
-            Some(step) => {
+        let inlined = match &label {
+            RuleLabel::Policy { policy, .. } => {
+                enforced.inlined.get(&[prefix, &words::object(policy)].concat())
+            }
+            _ => None,
+        };
+
+        let step = match (considered, inlined) {
+            (Some(_), _) if is_bookkeeping(&label) => return,
+            (Some(step), _) => {
                 self.list.pop_if(|last| last.action.is_none());
-                matched(step, label)
+                matched(step, &label)
             }
-            None if action == Action::Allow && OTHER_STAGE.iter().any(|other| label.starts_with(other)) => {
-                return;
-            }
-            None if action == Action::Pass && inlined().is_none() => return,
-            None => inlined().map_or_else(|| built_in(label), |step| matched(step, label)),
+            (None, Some(step)) => matched(step, &label),
+            (None, None) if action == Action::Pass => return,
+            (None, None) if action == Action::Allow && leaves_to_other_stage(&label) => return,
+            (None, None) => built_in(&label),
         };
         if step.check == Some(Check::OnlyForNat) {
             self.stage = Some(Stage::ForwardEgress.info().name.to_owned());
@@ -197,28 +198,40 @@ impl Steps {
     }
 }
 
-/// A rule for failsafe ports, or one of a policy with a label such as `ingress 0 gnp/web`.
-fn matched(considered: &Step, label: &str) -> Step {
-    match label.split(' ').nth(1).and_then(|index| index.parse::<usize>().ok()) {
-        Some(index) => Step { rule: index.checked_add(1), ..considered.clone() },
-        None => Step { message: label.to_owned(), ..considered.clone() },
+/// Whether a rule in the chain of a policy only keeps an intermediate result, and stands for no rule of that policy.
+fn is_bookkeeping(label: &RuleLabel) -> bool {
+    matches!(label, RuleLabel::Lookup(_) | RuleLabel::FullLimit { .. } | RuleLabel::Plain(Purpose::ListEnded))
+}
+
+/// Whether a rule accepts a packet only because another stage decides about it.
+fn leaves_to_other_stage(label: &RuleLabel) -> bool {
+    use Purpose::{Forwarded, OtherStage, Translated, WorkloadInterface};
+
+    matches!(label, RuleLabel::Plain(OtherStage | Forwarded | WorkloadInterface | Translated))
+}
+
+/// The step for a rule that has matched in the chain of a policy or of the failsafe ports.
+fn matched(considered: &Step, label: &RuleLabel) -> Step {
+    match label {
+        RuleLabel::Policy { index, .. } => Step { rule: index.checked_add(1), ..considered.clone() },
+        other => Step { message: other.to_string(), ..considered.clone() },
     }
 }
 
-/// A rule that belongs to no policy. The usual ones have the words of a calculated trace.
-pub(crate) fn built_in(label: &str) -> Step {
-    let purpose = label.split_once(": ").map_or(label, |(_endpoint, purpose)| purpose);
-    if let Some(tier) = purpose.strip_prefix(purposes::END_OF_TIER) {
-        return Step { tier: Some(tier.to_owned()), ..check(Check::EndOfTier, "no rule matched") };
-    }
+/// The step for a rule that belongs to no policy. The usual ones have the words of a calculated trace.
+pub(crate) fn built_in(label: &RuleLabel) -> Step {
+    let purpose = label.purpose();
+    let text = purpose.to_string();
+
     match purpose {
-        purposes::END => check(Check::End, "no policy and no profile allows the packet"),
-        purposes::INVALID => check(Check::ConnectionTracking, "the packet belongs to no known connection"),
-        purposes::FORWARDING_CLOSED | purposes::CONTAINER_ADDRESS => check(Check::ProtectedHost, purpose),
-        purposes::ONLY_FOR_NAT => check(Check::OnlyForNat, "no NAT rule needs the packet"),
-        purposes::BLOCKED => check(Check::Blocked, ""),
-        purposes::OBSERVED => check(Check::Observed, ""),
-        other => check(other.into(), ""),
+        Purpose::EndOfTier(tier) => Step { tier: Some(tier), ..check(Check::EndOfTier, "no rule matched") },
+        Purpose::NoRuleMatched => check(Check::End, "no policy and no profile allows the packet"),
+        Purpose::Invalid => check(Check::ConnectionTracking, "the packet belongs to no known connection"),
+        Purpose::ForwardingClosed | Purpose::ContainerAddress => check(Check::ProtectedHost, &text),
+        Purpose::OnlyForNat => check(Check::OnlyForNat, "no NAT rule needs the packet"),
+        Purpose::Blocked => check(Check::Blocked, ""),
+        Purpose::Observed => check(Check::Observed, ""),
+        _ => check(text.as_str().into(), ""),
     }
 }
 

@@ -8,8 +8,9 @@ use std::fmt;
 
 use sha2::{Digest, Sha256};
 
+use crate::nft::rule_label::{LABEL_BYTES, RuleLabel};
 use crate::nft::rule_text;
-use crate::nft::ruleset::{LABEL_BYTES, Rule};
+use crate::nft::ruleset::Rule;
 
 /// Hexadecimal digits in the comment. With 64 bits, two different rules never have the same hash in practice.
 const DIGITS: usize = 16;
@@ -48,6 +49,14 @@ pub fn comment(rule: &Rule) -> String {
     format!("{} {}", Fingerprint::of(rule), rule.label()).trim_end().to_owned()
 }
 
+/// The label of the rule in a line of a listing or a script. `None` unless this program has written the rule.
+pub(crate) fn label_in_line(line: &str) -> Option<RuleLabel> {
+    let (_, quoted) = line.rsplit_once(" comment \"")?;
+    let (fingerprint, label) = quoted.split('"').next()?.split_once(' ')?;
+
+    Fingerprint::parse(fingerprint).and(label.parse().ok())
+}
+
 impl fmt::Display for Fingerprint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}", self.0)
@@ -67,11 +76,11 @@ mod tests {
 
     #[test]
     fn fingerprint_can_be_parsed_from_the_comment() {
-        let rule = Rule::new(&"x".repeat(300), vec![Expr::Counter, Expr::drop()]);
+        let rule = Rule::new("x".repeat(300), vec![Expr::Counter, Expr::drop()]);
         let comment = comment(&rule);
         assert!(comment.len() <= 127, "{}", comment.len());
         assert_eq!(Fingerprint::parse(&comment), Some(Fingerprint::of(&rule)));
-        let other = Rule::new(rule.label(), vec![Expr::Counter, Expr::accept()]);
+        let other = Rule::new(rule.label().to_owned(), vec![Expr::Counter, Expr::accept()]);
         assert_ne!(Fingerprint::of(&rule), Fingerprint::of(&other));
     }
 

@@ -4,6 +4,7 @@
 //! into transactions, and `Nft` runs those. `kernel` implements `Nft` with the `nft` program (`command`) and netlink;
 //! `fake` implements it in memory for tests. `script` writes a table as text for people and for the boot unit.
 //! `feature_probe` finds the `features` that the kernel lacks, and `stand_ins` replaces the statements that need them.
+//! The comment of each rule has its `fingerprint`, by which rules are compared, and its `rule_label`, which says what it stands for.
 
 pub mod actual;
 pub mod command;
@@ -25,6 +26,7 @@ pub mod listing;
 pub mod netlink;
 mod packet_key;
 pub mod plan;
+pub mod rule_label;
 pub(crate) mod rule_text;
 pub mod ruleset;
 pub mod script;
@@ -45,6 +47,7 @@ pub use features::Feature;
 pub use kernel::Kernel;
 pub use netlink::events::{Commit, Event};
 pub use packet_key::{KeyUse, PacketKey};
+pub use rule_label::{Purpose, RuleLabel};
 pub use ruleset::{
     ByFamily, Chain, CtState, Delta, Element, Elements, Expr, Family, Hook, HookPoint, Interim, LogPrefix,
     Op, Per, PortRange, RateLimit, Rule, Ruleset, Set, SetKind, SetUpdate, Side, Verdict, VerdictMap,

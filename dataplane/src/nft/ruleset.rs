@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::sync::Arc;
 
-use crate::nft::expr::quotable;
 use crate::nft::packet_key::{PACKET_KEYS_MAX, PacketKey};
+use crate::nft::rule_label::RuleLabel;
 
 /// The name of our table, in the family `inet`.
 pub const TABLE: &str = appliance_host::nf_tables::OWN_TABLE;
@@ -51,9 +51,6 @@ pub(crate) const DEFAULT_DYNAMIC_SIZE: usize = 65_535;
 
 /// The bytes of a sample: enough for the ports after an IPv6 header.
 pub(crate) const SAMPLE_BYTES: u32 = 96;
-
-/// The kernel stores 128 bytes of comment. 17 of them are the fingerprint and a blank, one is the final zero.
-pub(crate) const LABEL_BYTES: usize = 110;
 
 /// A table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -299,16 +296,15 @@ pub struct Rule(Arc<RuleContent>);
 pub struct RuleContent {
     /// Matches, then statements, then at most one verdict.
     pub exprs: Vec<Expr>,
-    /// Policy and rule number, for people. Private, because it must be printable and short.
+    /// The result of [`RuleLabel::stored`].
     label: String,
 }
 
 impl Rule {
-    /// A rule with a label for people. The label is cut to the maximum length, and characters that nft cannot print
-    /// between quotes are replaced.
-    pub fn new(label: &str, mut exprs: Vec<Expr>) -> Rule {
+    /// A rule with this label. A plain text is enough as the label of a rule that no code must recognise.
+    pub fn new(label: impl Into<RuleLabel>, mut exprs: Vec<Expr>) -> Rule {
         exprs.shrink_to_fit();
-        Rule(Arc::new(RuleContent { exprs, label: quotable(label, LABEL_BYTES) }))
+        Rule(Arc::new(RuleContent { exprs, label: label.into().stored() }))
     }
 
     /// The expressions, to change them in this clone only.
@@ -316,7 +312,7 @@ impl Rule {
         &mut Arc::make_mut(&mut self.0).exprs
     }
 
-    /// The label.
+    /// The text of the label, as the kernel has it.
     pub fn label(&self) -> &str {
         &self.label
     }

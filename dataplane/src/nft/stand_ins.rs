@@ -45,9 +45,9 @@ pub(crate) fn chain(wanted: &Chain, missing: &[Feature]) -> Chain {
 
     for (index, rule) in wanted.rules.iter().enumerate() {
         if skips_limits && index + 1 < wanted.rules.len() {
-            chain.rules_mut()[index] = Rule::new(rule.label(), vec![Expr::Counter]);
+            *chain.rules_mut()[index].exprs_mut() = vec![Expr::Counter];
         } else if missing.iter().any(|feature| rule_needs(rule, *feature)) {
-            chain.rules_mut()[index] = stand_in(rule);
+            *chain.rules_mut()[index].exprs_mut() = stand_in(rule);
         }
     }
     chain
@@ -84,7 +84,7 @@ pub(crate) fn rule_needs(rule: &Rule, feature: Feature) -> bool {
     })
 }
 
-fn stand_in(rule: &Rule) -> Rule {
+fn stand_in(rule: &Rule) -> Vec<Expr> {
     let mut exprs = Vec::new();
     for expr in &rule.exprs {
         match expr {
@@ -100,7 +100,7 @@ fn stand_in(rule: &Rule) -> Rule {
             other => exprs.push(other.clone()),
         }
     }
-    Rule::new(rule.label(), exprs)
+    exprs
 }
 
 #[cfg(test)]

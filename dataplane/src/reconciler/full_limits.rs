@@ -8,10 +8,11 @@ use std::collections::BTreeSet;
 use appliance_resources::host::state::{Gap, GapKind};
 use tracing::debug;
 
+use crate::nft::rule_label::words;
 use crate::nft::ruleset::SOURCES_MAX;
-use crate::nft::{Expr, Nft, Ruleset};
+use crate::nft::{Expr, Nft, RuleLabel, Ruleset};
 use crate::reconciler::control_loop::ControlLoop;
-use crate::rule_renderer::{names, purposes};
+use crate::rule_renderer::names;
 
 /// Upper limit for the policies in the report, whose size is limited.
 const REPORTED_MAX: usize = 16;
@@ -31,19 +32,22 @@ impl<N: Nft> ControlLoop<N> {
             }
         }
         let policies = policies_with(&wanted.ruleset, &filled);
-        self.reporter.full_limits(policies.into_iter().take(REPORTED_MAX).map(gap).collect());
+        self.reporter.full_limits(policies.iter().take(REPORTED_MAX).map(|policy| gap(policy)).collect());
     }
 }
 
 /// The policies and profiles whose limits fill these sets.
-fn policies_with<'a>(ruleset: &'a Ruleset, sets: &BTreeSet<&str>) -> BTreeSet<&'a str> {
+fn policies_with(ruleset: &Ruleset, sets: &BTreeSet<&str>) -> BTreeSet<String> {
     if sets.is_empty() {
         return BTreeSet::new();
     }
     let rules = ruleset.chains.values().flat_map(|chain| chain.rules.iter());
     rules
         .filter(|rule| rule.exprs.last().and_then(Expr::set).is_some_and(|set| sets.contains(set)))
-        .filter_map(|rule| rule.label().strip_prefix(purposes::FULL_LIMIT))
+        .filter_map(|rule| match rule.label().parse() {
+            Ok(RuleLabel::FullLimit { policy }) => Some(words::object(&policy)),
+            _ => None,
+        })
         .collect()
 }
 

@@ -63,7 +63,7 @@ fn affected(calculator: &Calculator, ruleset: &Ruleset, missing: &[Feature]) -> 
             let key = ResourceKey::global(Kind::NatPolicy, &nat.name);
             let has_target = nat.forward().is_some_and(|forward| forward.address.is_some());
 
-            if labels.contains(Rule::new(&nat.name, Vec::new()).label()) {
+            if labels.contains(Rule::new(nat.name.clone(), Vec::new()).label()) {
                 add(&key, DROPS);
             } else if feature == features::MASQUERADE && has_target {
                 add(&key, DROPS_NEIGHBOURS);

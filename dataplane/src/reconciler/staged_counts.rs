@@ -7,9 +7,11 @@ use std::collections::BTreeMap;
 
 use appliance_resources::{ResourceKey, StagedReport};
 
-use crate::nft::fingerprint::Fingerprint;
+use crate::filtered_endpoints;
+use crate::nft::RuleLabel;
+use crate::nft::fingerprint::label_in_line;
 use crate::policy::Structure;
-use crate::rule_renderer::{staged_chains, staged_label};
+use crate::rule_renderer::staged_label;
 
 /// The counts since the start of the node.
 #[derive(Debug, Default)]
@@ -24,25 +26,32 @@ impl StagedCounts {
     pub(super) fn add(&mut self, listing: &str, structure: &Structure) {
         let staged = structure.policies.iter().filter(|rules| rules.is_staged()).map(|rules| &*rules.key);
         let by_label: BTreeMap<String, &ResourceKey> = staged.map(|key| (staged_label(key), key)).collect();
-        let mut total: BTreeMap<ResourceKey, u64> = by_label
-            .values()
-            .map(|key| ((*key).clone(), self.total.get(*key).copied().unwrap_or(0)))
-            .collect();
-        let mut counters = BTreeMap::new();
-        let (mut chain, mut line_in_chain) = (String::new(), 0);
-        for line in listing.lines().map(str::trim) {
+
+        let earlier_total = |key: &ResourceKey| self.total.get(key).copied().unwrap_or(0);
+        self.total = by_label.values().map(|key| ((*key).clone(), earlier_total(key))).collect();
+
+        let last = std::mem::take(&mut self.last);
+        let mut chain = "";
+        let mut line_in_chain = 0;
+        for line in listing.lines() {
             line_in_chain += 1;
-            if let Some(name) = line.strip_prefix("chain ") {
-                (chain, line_in_chain) = (name.trim_end_matches(" {").to_owned(), 0);
+            if let Some(name) = filtered_endpoints::chain(line) {
+                chain = name;
+                line_in_chain = 0;
             }
-            let Some((label, packets)) = counter(line) else { continue };
-            let Some(sum) = by_label.get(label).and_then(|key| total.get_mut(*key)) else { continue };
-            let place = (chain.clone(), line_in_chain);
-            let before = self.last.get(&place).copied().filter(|before| *before <= packets);
-            *sum += packets - before.unwrap_or(0);
-            counters.insert(place, packets);
+
+            let Some(packets) = packets(line) else { continue };
+            let Some(RuleLabel::Staged { policy, .. }) = label_in_line(line) else { continue };
+            let Some(total) = by_label.get(&policy).and_then(|key| self.total.get_mut(*key)) else {
+                continue;
+            };
+
+            // A counter that has become smaller belongs to a rule that was written again.
+            let place = (chain.to_owned(), line_in_chain);
+            let before = last.get(&place).copied().filter(|before| *before <= packets);
+            *total += packets - before.unwrap_or(0);
+            self.last.insert(place, packets);
         }
-        (self.last, self.total) = (counters, total);
     }
 
     /// The counts for the report.
@@ -57,15 +66,10 @@ impl StagedCounts {
     }
 }
 
-/// The policy in the label of a rule that counts for it, and its packets.
-fn counter(line: &str) -> Option<(&str, u64)> {
+/// The value of the counter in the line of a rule.
+fn packets(line: &str) -> Option<u64> {
     let (_, counter) = line.split_once("counter packets ")?;
-    let (packets, _) = counter.split_once(' ')?;
-    let (_, comment) = line.rsplit_once(" comment \"")?;
-    Fingerprint::parse(comment.trim_end_matches('"'))?;
-    let (_, label) = comment.split_once(' ')?;
-    let (policy, _) = label.strip_prefix(staged_chains::LABEL)?.trim_start().split_once(':')?;
-    Some((policy, packets.parse().ok()?))
+    counter.split_once(' ')?.0.parse().ok()
 }
 
 #[cfg(test)]

@@ -11,8 +11,8 @@
 //!
 //! A set cannot replace the chain: the oldest supported nft has no prefixes of interfaces in sets, and a named port is a set itself.
 
-use crate::nft::{Chain, Expr, Interim, Rule, Side};
-use crate::rule_renderer::shared_lookups::{Combinations, LABEL, Lookup};
+use crate::nft::{Chain, Expr, Interim, Rule, RuleLabel, Side};
+use crate::rule_renderer::shared_lookups::{Combinations, Lookup};
 use crate::rule_renderer::{Table, names};
 
 /// Up to this number, each combination has a kernel rule.
@@ -38,7 +38,7 @@ pub(super) struct Conditions {
 
 impl Conditions {
     /// The kernel rules that run `action` for the matching packets. Adds the chains of long lists to the table.
-    pub(super) fn rules(mut self, table: &mut Table<'_>, label: &str, action: &[Expr]) -> Vec<Rule> {
+    pub(super) fn rules(mut self, table: &mut Table<'_>, label: &RuleLabel, action: &[Expr]) -> Vec<Rule> {
         let checks = self.move_long_lists(table);
 
         // The members of a set can change between two rules, so a guard with a named port or a timer could leave the bit set.
@@ -102,9 +102,13 @@ fn combinations(lists: &[Vec<Expr>]) -> Vec<Vec<Expr>> {
 
 /// Adds a chain that clears the bit unless one of the alternatives matches, and returns the jump to it.
 fn add_check(table: &mut Table<'_>, alternatives: impl IntoIterator<Item = Vec<Expr>>) -> Expr {
-    let keep_bit = |matches: Vec<Expr>| Rule::new(LABEL, [matches, vec![Expr::ret()]].concat());
+    let keep_bit =
+        |matches: Vec<Expr>| Rule::new(RuleLabel::Lookup(None), [matches, vec![Expr::ret()]].concat());
     let mut rules = Vec::from_iter(alternatives.into_iter().map(keep_bit));
-    rules.push(Rule::new(LABEL, vec![Expr::clear_mark(table.structure.settings.marks.pass)]));
+    rules.push(Rule::new(
+        RuleLabel::Lookup(None),
+        vec![Expr::clear_mark(table.structure.settings.marks.pass)],
+    ));
 
     let name = names::alternatives(&rules);
     table.add_chain(&name, Chain::new(rules).with_interim(Interim::Whole));

@@ -17,10 +17,11 @@ use appliance_resources::packet::stage::{
 use appliance_resources::{Kind, ResourceKey};
 
 use crate::nft::{
-    Chain, CtState, Expr, Family, Hook, HookPoint, Interim, Op, PortRange, Rule, Side, Verdict, VerdictMap,
+    Chain, CtState, Expr, Family, Hook, HookPoint, Interim, Op, PortRange, Purpose, Rule, RuleLabel, Side,
+    Verdict, VerdictMap,
 };
 use crate::rule_renderer::{
-    Table, cluster_access, endpoint_chains, endpoint_stages, ipvs, names, protected_host, purposes,
+    Table, cluster_access, endpoint_chains, endpoint_stages, ipvs, names, protected_host,
 };
 
 /// The difference between the priorities before and after other firewalls.
@@ -64,7 +65,7 @@ fn add_base_chain(table: &mut Table<'_>, stage: Stage, mut rules: Vec<Rule>) {
         table.add_chain(TRANSLATED, Chain::new(rules).with_interim(Interim::Whole));
         table.selecting.insert(stage.info().name, TRANSLATED);
         // Packets without a connection, such as neighbour discovery, match neither this test nor its opposite.
-        rules = vec![Rule::new(purposes::TRANSLATED, vec![Expr::Dnat, Expr::goto(TRANSLATED)])];
+        rules = vec![Rule::new("destination changed by NAT", vec![Expr::Dnat, Expr::goto(TRANSLATED)])];
     }
     table.add_chain(stage.info().name, Chain::base(hook(table, stage), rules));
 }
@@ -141,7 +142,7 @@ fn before_dispatch(table: &Table<'_>, stage: Stage) -> Vec<Rule> {
             vec![Rule::new("accepted by an earlier stage", vec![Expr::MarkSet(bit), Expr::accept()])]
         }
         Stage::Published if !is_first(&[Stage::UntrackedIngress, Stage::PreDnat]) => {
-            let rule = Rule::new(protected_host::OTHER_STAGE, vec![Expr::MarkSet(bit), Expr::accept()]);
+            let rule = Rule::new(Purpose::OtherStage, vec![Expr::MarkSet(bit), Expr::accept()]);
             let any =
                 table.structure.any_interface.as_ref().and_then(|any| table.structure.endpoints.get(any));
             any.filter(|any| !any.denied.contains(&PolicyClass::Normal)).map(|_| rule).into_iter().collect()
@@ -281,14 +282,16 @@ fn any_interface(table: &mut Table<'_>, stage: Stage, chains: Stage) -> Vec<Rule
     };
     let mut rules = Vec::new();
     if info.any_interface == AnyInterface::HostInterfaces && !filters_pods(table) {
-        let accept = |interface| Rule::new(purposes::WORKLOAD_INTERFACE, vec![interface, Expr::accept()]);
+        let accept = |interface| Rule::new(Purpose::WorkloadInterface, vec![interface, Expr::accept()]);
         rules.extend(workload_interfaces(table, stage).into_iter().map(accept));
     }
     rules.extend(protected_host::before_endpoint(table, stage));
     let mut exprs =
         if stage == Stage::Published { protected_host::to_own_address(table).into() } else { Vec::new() };
     exprs.push(Expr::goto(names::endpoint(chains, any)));
-    rules.push(Rule::new(&format!("{}: all other interfaces", names::object(any)), exprs));
+
+    let purpose = "all other interfaces".into();
+    rules.push(Rule::new(RuleLabel::Endpoint { endpoint: any.clone(), direction: None, purpose }, exprs));
     rules
 }
 
@@ -306,7 +309,7 @@ fn defer_translated(table: &Table<'_>, stage: Stage) -> Option<Rule> {
     }
     let mark = Expr::set_mark(table.structure.settings.marks.translated);
     let exprs = vec![Expr::Dnat, mark, Expr::accept()];
-    Some(Rule::new(&format!("{}: policed in output-translated", purposes::TRANSLATED), exprs))
+    Some(Rule::new(Purpose::Translated, exprs))
 }
 
 /// Accepts forwarded packets, and clears the mark of the others. The check of the source is a route lookup, so the packets of established
@@ -318,7 +321,7 @@ fn accept_forwarded(table: &Table<'_>) -> [Rule; 3] {
     let clear = vec![Expr::clear_mark(bit)];
     [
         Rule::new(endpoint_chains::KNOWN, known),
-        Rule::new(purposes::FORWARDED, forwarded),
+        Rule::new(Purpose::Forwarded, forwarded),
         Rule::new("clear the mark", clear),
     ]
 }

@@ -7,11 +7,11 @@
 use appliance_resources::packet::LOOPBACK;
 use appliance_resources::packet::stage::Stage;
 
-use crate::nft::{Chain, Expr, Family, Interim, Op, Rule, Side};
+use crate::nft::{Chain, Expr, Family, Interim, Op, Purpose, Rule, Side};
 use crate::policy::desired::Blocked;
 use crate::rule_renderer::base_chains::{accept_ipv6, hook};
 use crate::rule_renderer::timers::End;
-use crate::rule_renderer::{Table, failsafe_chains, names, purposes};
+use crate::rule_renderer::{Table, failsafe_chains, names};
 
 /// The name of the base chain.
 pub(crate) const CHAIN: &str = "blocks";
@@ -52,7 +52,7 @@ pub(super) fn render(table: &mut Table<'_>) {
         Rule::new("reply", vec![Expr::Reply, Expr::accept()]),
     ];
     blocked.extend(failsafe_chains::never_blocked(table));
-    blocked.push(Rule::new(purposes::BLOCKED, vec![Expr::Counter, Expr::drop()]));
+    blocked.push(Rule::new(Purpose::Blocked, vec![Expr::Counter, Expr::drop()]));
     table.add_chain(BLOCKED, Chain::new(blocked).with_interim(Interim::Whole));
     if !timed.is_empty() {
         table.add_chain(TIMED, Chain::new(timed).with_interim(Interim::Whole));

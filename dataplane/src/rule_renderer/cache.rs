@@ -3,7 +3,6 @@
 //! A parsed policy never changes, so its address identifies it. The rules of a piece are shared with the table, so the
 //! comparison with the kernel finds them equal by their addresses.
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem::{replace, take};
 use std::sync::Arc;
@@ -13,9 +12,9 @@ use appliance_resources::packet::stage::OnAllow;
 
 use crate::nft::filters::UnionCache;
 use crate::nft::ruleset::Union;
-use crate::nft::{Chain, Expr, Interim, Rule, Set, SetKind};
+use crate::nft::{Chain, Expr, Interim, Purpose, Rule, RuleLabel, Set, SetKind};
 use crate::policy::desired::{Rules, SetId, Structure};
-use crate::rule_renderer::index::{Purpose, Spent};
+use crate::rule_renderer::index::{ListUse, Spent};
 use crate::rule_renderer::policy_chains::RuleChain;
 use crate::rule_renderer::{RenderOptions, Table, names};
 
@@ -38,8 +37,8 @@ pub struct Cache {
 /// Rules for the chain of an endpoint. A draft is much cheaper than a rule, which needs its label and its number for samples.
 #[derive(PartialEq)]
 pub(super) enum Draft {
-    /// The end of the label, and the expressions.
-    Own(Cow<'static, str>, Vec<Expr>),
+    /// A built-in rule of the endpoint, with its expressions.
+    Own(Purpose, Vec<Expr>),
     /// Rules that exist already, such as the jumps into a long list.
     Rendered(Vec<Rule>),
 }
@@ -50,7 +49,7 @@ pub(super) enum PieceId {
     /// The chain of a policy or profile. Its name has the direction and the action for denied packets.
     Chain { name: String, allow: OnAllow },
     /// A section of a list. The name of its owner has the stage.
-    Section { owner: String, first: Arc<ResourceKey>, purpose: Purpose },
+    Section { owner: String, first: Arc<ResourceKey>, list_use: ListUse },
 }
 
 /// The rules for some policies, and everything that they have added to the table.
@@ -119,11 +118,11 @@ impl Cache {
 }
 
 impl Table<'_> {
-    /// Adds the chain of an endpoint. `label` is the beginning of the labels of its own rules, and may depend only on `name`.
+    /// Adds the chain of an endpoint. `label` makes the labels of its built-in rules, and may depend only on `name`.
     pub(super) fn add_endpoint_chain(
         &mut self,
         name: String,
-        label: &str,
+        label: &dyn Fn(Purpose) -> RuleLabel,
         drafts: Vec<Draft>,
         interim: Interim,
     ) {
@@ -133,7 +132,7 @@ impl Table<'_> {
             return;
         }
         let rules = drafts.iter().flat_map(|draft| match draft {
-            Draft::Own(what, exprs) => vec![Rule::new(&[label, ": ", what].concat(), exprs.clone())],
+            Draft::Own(purpose, exprs) => vec![Rule::new(label(purpose.clone()), exprs.clone())],
             Draft::Rendered(rules) => rules.clone(),
         });
         self.add_chain(&name, Chain::new(rules.collect()).with_interim(interim));

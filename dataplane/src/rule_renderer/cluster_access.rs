@@ -4,7 +4,9 @@
 use appliance_resources::packet::TCP;
 use ipnet::IpNet;
 
-use crate::nft::{Chain, Element, Expr, Family, Interim, Op, PortRange, Rule, Set, SetKind, Side, Verdict};
+use crate::nft::{
+    Chain, Element, Expr, Family, Interim, Op, PortRange, Purpose, Rule, Set, SetKind, Side, Verdict,
+};
 use crate::rule_renderer::Table;
 use crate::rule_renderer::rule_matches::other_sources;
 
@@ -41,5 +43,5 @@ pub(super) fn rules(table: &mut Table<'_>) -> Vec<Rule> {
         rules.push(Rule::new("cluster access: other networks", exprs));
     }
     table.add_chain(CHAIN, Chain::new(rules).with_interim(Interim::Whole));
-    vec![Rule::new("API port and peer port", to_ports.into_iter().chain([Expr::jump(CHAIN)]).collect())]
+    vec![Rule::new(Purpose::ClusterPorts, to_ports.into_iter().chain([Expr::jump(CHAIN)]).collect())]
 }

@@ -7,8 +7,6 @@
 //! and returns; the rest of the tier is evaluated only if the bit is not set. Tiers without a Pass rule need no bit. A
 //! jump to the next tier is not possible, because all endpoints share the policy chains.
 
-use std::borrow::Cow;
-
 use appliance_resources::ResourceKey;
 use appliance_resources::packet::UDP;
 use appliance_resources::packet::stage::{
@@ -17,17 +15,15 @@ use appliance_resources::packet::stage::{
 use appliance_resources::protection::{Outgoing, is_tier_of_commands};
 use ipnet::IpNet;
 
-use crate::nft::{CtState, Expr, Family, Interim, Op, PortRange, Side};
+use crate::nft::{CtState, Expr, Family, Interim, Op, PortRange, Purpose, RuleLabel, Side};
 use crate::policy::desired::{Endpoint, EndpointTier, ProfileRef};
 use crate::rule_renderer::cache::Draft;
 use crate::rule_renderer::endpoint_stages::{decides, exists};
-use crate::rule_renderer::policy_chains::{self, RuleChain};
+use crate::rule_renderer::policy_chains::RuleChain;
 use crate::rule_renderer::policy_lists::List;
 use crate::rule_renderer::rule_matches::other_sources;
 use crate::rule_renderer::staged_chains::Staged;
-use crate::rule_renderer::{
-    Table, failsafe_chains, ipvs, names, protected_host, purposes, samples, staged_chains,
-};
+use crate::rule_renderer::{Table, failsafe_chains, ipvs, names, protected_host, samples, staged_chains};
 
 /// The label of the rules that accept established connections.
 pub(super) const KNOWN: &str = "known connections";
@@ -40,18 +36,20 @@ const UNCHECKED_SOURCES: [&str; 2] = ["fe80::/10", "::/128"];
 pub(crate) fn render(table: &mut Table<'_>, stage: Stage) {
     let (structure, info) = (table.structure, stage.info());
     for (key, endpoint) in structure.endpoints.iter().filter(|(key, endpoint)| exists(stage, key, endpoint)) {
+        let direction = Some(info.direction());
+        let label = |purpose| RuleLabel::Endpoint { endpoint: key.clone(), direction, purpose };
         let mut chain = EndpointChain {
             table,
             name: names::endpoint(stage, key),
             info,
-            label: [&names::object(key), " ", policy_chains::direction(info.direction())].concat(),
+            label: &label,
             rules: Vec::new(),
             pass_is_clear: false,
             to_containers: None,
         };
         let interim =
             if endpoint.is_observed { chain.observe() } else { chain.enforce(stage, key, endpoint) };
-        chain.table.add_endpoint_chain(chain.name, &chain.label, chain.rules, interim);
+        chain.table.add_endpoint_chain(chain.name, &label, chain.rules, interim);
     }
 }
 
@@ -60,7 +58,8 @@ struct EndpointChain<'a, 't> {
     table: &'t mut Table<'a>,
     name: String,
     info: StageInfo,
-    label: String,
+    /// Makes the label of a built-in rule of this endpoint.
+    label: &'t dyn Fn(Purpose) -> RuleLabel,
     rules: Vec<Draft>,
     /// Whether the Pass bit is known to be clear. Other programs can set any mark, so at first it is not.
     pass_is_clear: bool,
@@ -78,7 +77,7 @@ enum TierResult {
 impl<'a> EndpointChain<'a, '_> {
     fn observe(&mut self) -> Interim {
         self.sample();
-        self.push(purposes::OBSERVED, vec![Expr::accept()]);
+        self.push(Purpose::Observed, vec![Expr::accept()]);
         Interim::Whole
     }
 
@@ -153,8 +152,8 @@ impl<'a> EndpointChain<'a, '_> {
         let deny = self.table.deny(self.info.deny);
 
         match ipvs::check_invalid(self.table, stage, deny) {
-            Some(jump) => self.push(protected_host::OTHER_STAGE, vec![invalid, jump]),
-            None => self.deny_if(purposes::INVALID, vec![invalid]),
+            Some(jump) => self.push(Purpose::OtherStage, vec![invalid, jump]),
+            None => self.deny_if(Purpose::Invalid, vec![invalid]),
         }
     }
 
@@ -244,15 +243,12 @@ impl<'a> EndpointChain<'a, '_> {
         if tier_has_pass && !self.pass_is_clear {
             self.clear_pass(format!("before tier {}", tier.name));
         }
-        let jumps = List { tier: &tier.name, policies: list, stage: &self.info }.render(
-            self.table,
-            &self.name,
-            &self.label,
-        );
+        let jumps = List { tier: &tier.name, policies: list, stage: &self.info }
+            .render(self.table, &self.name, self.label);
         self.rules.push(Draft::Rendered(jumps));
         if tier.denies_at_the_end(&self.info) {
             let exprs = self.table.unless_passed(tier_has_pass);
-            self.deny_by_default(format!("{}{}", purposes::END_OF_TIER, tier.name), exprs);
+            self.deny_by_default(Purpose::EndOfTier(tier.name.clone()), exprs);
             if !tier_has_pass {
                 return TierResult::AlwaysDecided;
             }
@@ -280,34 +276,34 @@ impl<'a> EndpointChain<'a, '_> {
                 ProfileRef::Missing(key) => return self.deny(format!("no profile {}", key.name)),
             }
         }
-        self.deny_by_default(purposes::END, Vec::new());
+        self.deny_by_default(Purpose::NoRuleMatched, Vec::new());
     }
 
     /// Denies the matching packets, about which no rule has decided.
-    fn deny_by_default(&mut self, what: impl Into<Cow<'static, str>>, exprs: Vec<Expr>) {
+    fn deny_by_default(&mut self, purpose: impl Into<Purpose>, exprs: Vec<Expr>) {
         if let Some(jump) = self.to_containers.clone() {
             self.push("containers", [&exprs[..], &[jump]].concat());
         }
-        self.deny_if(what, exprs);
+        self.deny_if(purpose, exprs);
     }
 
-    fn clear_pass(&mut self, what: impl Into<Cow<'static, str>>) {
+    fn clear_pass(&mut self, purpose: impl Into<Purpose>) {
         let bit = self.table.structure.settings.marks.pass;
-        self.push(what, vec![Expr::clear_mark(bit)]);
+        self.push(purpose, vec![Expr::clear_mark(bit)]);
         self.pass_is_clear = true;
     }
 
-    fn deny(&mut self, what: impl Into<Cow<'static, str>>) {
-        self.deny_if(what, Vec::new());
+    fn deny(&mut self, purpose: impl Into<Purpose>) {
+        self.deny_if(purpose, Vec::new());
     }
 
     /// Denies and counts the packets that match.
-    fn deny_if(&mut self, what: impl Into<Cow<'static, str>>, mut exprs: Vec<Expr>) {
+    fn deny_if(&mut self, purpose: impl Into<Purpose>, mut exprs: Vec<Expr>) {
         exprs.extend([Expr::Counter, self.table.deny(self.info.deny)]);
-        self.push(what, exprs);
+        self.push(purpose, exprs);
     }
 
-    fn push(&mut self, what: impl Into<Cow<'static, str>>, exprs: Vec<Expr>) {
-        self.rules.push(Draft::Own(what.into(), exprs));
+    fn push(&mut self, purpose: impl Into<Purpose>, exprs: Vec<Expr>) {
+        self.rules.push(Draft::Own(purpose.into(), exprs));
     }
 }

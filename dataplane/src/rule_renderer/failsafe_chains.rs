@@ -15,16 +15,16 @@ use appliance_resources::packet::stage::{Failsafes, PolicyClass, Stage, StageInf
 use appliance_resources::packet::{IGMP, TCP, UDP};
 use appliance_resources::{PolicyType, ResourceKey};
 
-use crate::nft::{Chain, Element, Elements, Expr, Family, Interim, Op, Rule, Set, SetKind, Side};
+use crate::nft::{
+    Chain, Element, Elements, Expr, Family, Interim, Op, Purpose, Rule, RuleLabel, Set, SetKind, Side,
+};
 use crate::policy::desired::{Endpoint, ProfileRef};
 use crate::rule_renderer::failsafe_groups::Group;
 use crate::rule_renderer::rule_matches::kernel_rules;
-use crate::rule_renderer::{Table, names, nat, policy_chains, purposes};
+use crate::rule_renderer::{Table, names, nat, policy_chains};
 
 /// The chains of an endpoint with limits: one that finds the failsafe ports, and one with the rules that limit them.
 pub(crate) const OWN_CHAINS: [&str; 2] = ["failsafes", "failsafe-limits"];
-
-const LOCAL_PORTS: &str = "API port and peer port";
 
 /// Up to this number, each port has a rule. A lookup in a set costs a packet about as much as four such rules.
 const PORT_RULES_MAX: usize = 4;
@@ -92,7 +92,7 @@ pub(super) fn of_endpoint(
 }
 
 fn skip_whole_addresses(table: &mut Table<'_>) -> Vec<Rule> {
-    nat::to_whole_addresses(table, "address of another machine", &[Expr::ret()])
+    nat::to_whole_addresses(table, &"address of another machine".into(), &[Expr::ret()])
 }
 
 /// The rules with a limit in all policies and profiles of an endpoint.
@@ -105,7 +105,7 @@ fn limited_rules(table: &mut Table<'_>, endpoint: &Endpoint) -> Vec<Rule> {
     for rules in policies.chain(profiles).filter(|_| !endpoint.denied.contains(&PolicyClass::Normal)) {
         let key = &rules.key;
         for (index, rule) in rules.ingress.iter().enumerate() {
-            let label = policy_chains::label(key, direction, index);
+            let label = RuleLabel::Policy { direction, index, policy: (**key).clone() };
             if let Some(action) =
                 policy_chains::limit(table, key, direction, index, rule, &[Expr::Counter, Expr::accept()])
             {
@@ -126,11 +126,13 @@ fn always_open_inbound(table: &mut Table<'_>) -> Vec<Rule> {
 
 /// The same before routing, and the replies of members: connection tracking may not have seen who has opened the connection.
 pub(super) fn never_blocked(table: &mut Table<'_>) -> Vec<Rule> {
-    let mut rules = nat::to_whole_addresses(table, purposes::BLOCKED, &[Expr::Counter, Expr::drop()]);
+    let mut rules = nat::to_whole_addresses(table, &Purpose::Blocked.into(), &[Expr::Counter, Expr::drop()]);
     rules.extend(always_open_inbound(table));
     rules.extend(members(table, Side::Source));
     // A host behind this one can have the same ports.
-    for rule in rules.iter_mut().filter(|rule| rule.label() == LOCAL_PORTS) {
+    for rule in
+        rules.iter_mut().filter(|rule| rule.label().parse() == Ok(RuleLabel::Plain(Purpose::ClusterPorts)))
+    {
         // The lookup of the route is expensive, so it comes after that of the port.
         let verdict = rule.exprs.len() - 1;
         rule.exprs_mut().insert(verdict, Expr::OwnDestination);
@@ -194,13 +196,13 @@ fn configured_ports(table: &mut Table<'_>, direction: PolicyType, side: Side, ve
     let (for_all, restricted): (Vec<_>, Vec<_>) =
         configured.iter().partition(|failsafe| failsafe.net.is_none() && failsafe.interface.is_none());
     let for_all = for_all.iter().map(|failsafe| (failsafe.protocol, failsafe.port)).collect();
-    let mut rules = port_rules(table, set, side, &for_all, "failsafe ports", verdict);
+    let mut rules = port_rules(table, set, side, &for_all, "failsafe ports".into(), verdict);
 
     for group in Group::all(&restricted) {
         if settings.ipv6 || group.family() != Some(Family::V6) {
             let mut exprs = group.matches(table, side, remote(direction, side));
             exprs.push(verdict.clone());
-            rules.push(Rule::new(&group.label(), exprs));
+            rules.push(Rule::new(group.label(), exprs));
         }
     }
     rules
@@ -209,7 +211,7 @@ fn configured_ports(table: &mut Table<'_>, direction: PolicyType, side: Side, ve
 fn local_ports(table: &mut Table<'_>, side: Side) -> Vec<Rule> {
     let ports = table.options.always_open.inbound.iter();
     let ports = ports.map(|port| (TCP, *port)).collect();
-    port_rules(table, "protected_in", side, &ports, LOCAL_PORTS, &Expr::accept())
+    port_rules(table, "protected_in", side, &ports, Purpose::ClusterPorts, &Expr::accept())
 }
 
 fn members(table: &mut Table<'_>, side: Side) -> Vec<Rule> {
@@ -241,13 +243,13 @@ fn port_rules(
     name: &str,
     side: Side,
     ports: &BTreeSet<(u8, u16)>,
-    label: &str,
+    purpose: Purpose,
     verdict: &Expr,
 ) -> Vec<Rule> {
     if ports.len() <= PORT_RULES_MAX {
         let rule = |&(protocol, port): &(u8, u16)| {
             Rule::new(
-                label,
+                purpose.clone(),
                 vec![Expr::L4Proto { op: Op::Eq, protocol }, Expr::port(side, port), verdict.clone()],
             )
         };
@@ -255,7 +257,7 @@ fn port_rules(
     }
     let elements = ports.iter().map(|&(protocol, port)| Element::ProtocolPort { protocol, port }).collect();
     table.add_set(name, Set::new(SetKind::ProtocolPorts, elements));
-    vec![Rule::new(label, vec![Expr::ProtocolPortSet { side, set: name.to_owned() }, verdict.clone()])]
+    vec![Rule::new(purpose, vec![Expr::ProtocolPortSet { side, set: name.to_owned() }, verdict.clone()])]
 }
 
 /// The side of the other host. A packet to a port of this host comes from there, and a reply goes there.

@@ -16,14 +16,11 @@ use std::ops::{Add, Sub};
 use appliance_resources::PolicyType;
 use appliance_resources::packet::stage::{OnAllow, OnDeny};
 
-use crate::nft::{Chain, Expr, Rule};
+use crate::nft::{Chain, Expr, Purpose, Rule};
 use crate::policy::policy_list::CHUNK_POLICIES;
 use crate::policy::rules::{PolicyRule, name_hash};
 use crate::rule_renderer::keys::{Frequencies, Keys};
 use crate::rule_renderer::{Table, names};
-
-/// The label of the rule that leaves a chain because a rule below it has ended the list.
-pub(crate) const ENDED: &str = "the list has ended";
 
 /// The parts and the members of their sets in one table. Beyond, lists stay plain. The kernel finds a set by a search of all.
 const PARTS_MAX: usize = 3_000;
@@ -165,7 +162,7 @@ pub(super) enum Place {
 
 /// What the rules of a section do.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Purpose {
+pub(super) enum ListUse {
     Enforce {
         direction: PolicyType,
         allow: OnAllow,
@@ -186,7 +183,7 @@ pub(super) struct PartNames<'a> {
     pub(super) owner: &'a str,
     /// For a variant of another section: the beginning of the names of the lower parts, and their purpose. The rest depends on all
     /// their items and keys, so variants share their equal parts.
-    pub(super) shared: Option<(&'a str, &'a Purpose)>,
+    pub(super) shared: Option<(&'a str, &'a ListUse)>,
 }
 
 impl PartNames<'_> {
@@ -197,9 +194,9 @@ impl PartNames<'_> {
     fn chain(self, level: usize, nodes: &[Node<'_>]) -> String {
         match self.shared.filter(|_| level == 1) {
             None => names::part(self.owner, level, &nodes[0].name),
-            Some((owner, purpose)) => {
+            Some((owner, list_use)) => {
                 let content = Vec::from_iter(nodes.iter().map(|node| (&node.name, node.keys.kinds())));
-                names::part(owner, level, &format!("{purpose:?} {content:?}"))
+                names::part(owner, level, &format!("{list_use:?} {content:?}"))
             }
         }
     }
@@ -244,7 +241,7 @@ pub(super) fn divide<'t>(
 
 /// A `return` leaves only one chain, so each chain above it needs this rule.
 pub(super) fn return_if_ended(table: &Table<'_>) -> Rule {
-    Rule::new(ENDED, vec![Expr::MarkSet(table.structure.settings.marks.pass), Expr::ret()])
+    Rule::new(Purpose::ListEnded, vec![Expr::MarkSet(table.structure.settings.marks.pass), Expr::ret()])
 }
 
 /// The chain whose list has this part. Any other chain is its own owner.
@@ -301,7 +298,7 @@ fn add_part<'a>(table: &mut Table<'_>, names: PartNames<'_>, level: usize, nodes
         rules.extend(node.rules);
     }
     let lookups = part.keys.matches(table, &chain);
-    let with = |exprs: &[Expr], verdict: Expr| Rule::new(&label, [exprs, &[verdict]].concat());
+    let with = |exprs: &[Expr], verdict: Expr| Rule::new(label.clone(), [exprs, &[verdict]].concat());
     let enter = match &lookups[..] {
         [only] => with(only, Expr::jump(&chain)),
         // A packet with two keys must not enter twice.

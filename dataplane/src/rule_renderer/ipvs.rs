@@ -18,8 +18,10 @@ use std::net::IpAddr;
 use appliance_resources::packet::TCP;
 use appliance_resources::packet::stage::Stage;
 
-use crate::nft::{Chain, CtState, Element, Expr, Family, HookPoint, Interim, Op, Rule, Set, SetKind, Side};
-use crate::rule_renderer::{Table, purposes};
+use crate::nft::{
+    Chain, CtState, Element, Expr, Family, HookPoint, Interim, Op, Purpose, Rule, Set, SetKind, Side,
+};
+use crate::rule_renderer::Table;
 
 /// IPVS translates the replies of real servers at this priority of the hook for forwarded packets.
 const REPLY_PRIORITY: i32 = 100;
@@ -86,7 +88,7 @@ pub(super) fn check_invalid(table: &mut Table<'_>, stage: Stage, deny: Expr) -> 
     }
 
     let name = format!("invalid/{}", stage.info().name);
-    rules.push(Rule::new(purposes::INVALID, vec![Expr::Counter, deny]));
+    rules.push(Rule::new(Purpose::Invalid, vec![Expr::Counter, deny]));
     table.add_chain(&name, Chain::new(rules).with_interim(Interim::Whole));
     Some(Expr::jump(name))
 }

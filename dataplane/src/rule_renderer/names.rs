@@ -6,11 +6,12 @@
 
 use appliance_resources::packet::stage::{OnDeny, Stage};
 use appliance_resources::rule::options::Limit;
-use appliance_resources::{Kind, PolicyType, ResourceKey};
+use appliance_resources::{PolicyType, ResourceKey};
 use ipnet::IpNet;
 use sha2::{Digest as _, Sha256};
 
 use crate::nft::filters::{FILTER, UNION};
+use crate::nft::rule_label::words::{self, object};
 use crate::nft::ruleset::DNS;
 use crate::nft::{Family, Rule, SetKind, Side, rule_text};
 use crate::policy::desired::Domains;
@@ -67,8 +68,8 @@ pub(crate) fn rules(key: &ResourceKey, direction: PolicyType, deny: OnDeny) -> S
 }
 
 /// The chain that applies the limit of one rule.
-pub(crate) fn limit(key: &ResourceKey, direction: &str, index: usize) -> String {
-    bounded(&object(key), &format!("/{direction}/limit-{index}"))
+pub(crate) fn limit(key: &ResourceKey, direction: PolicyType, index: usize) -> String {
+    bounded(&object(key), &format!("/{}/limit-{index}", words::direction(direction)))
 }
 
 /// The set with the sources that a limit has seen. Each member has a copy of the limit, so another limit needs another set.
@@ -121,29 +122,6 @@ pub(crate) fn section(tier: &str, first: &ResourceKey) -> String {
 /// Another chain of an endpoint in one stage.
 pub(crate) fn of_endpoint(stage: Stage, key: &ResourceKey, purpose: &str) -> String {
     bounded(&object(key), &format!("/{}/{purpose}", stage.info().name))
-}
-
-/// Kind, namespace and name, for chain names and the labels of rules: `hep/h1-eth0`, `np/web/allow-ssh`.
-pub(crate) fn object(key: &ResourceKey) -> String {
-    let kind = short_kind(key.kind);
-    match &key.namespace {
-        Some(namespace) => [kind, namespace, &key.name].join("/"),
-        None => [kind, &key.name].join("/"),
-    }
-}
-
-/// Calico's short name of a kind, as in `%k` of `logPrefix`.
-pub(crate) fn short_kind(kind: Kind) -> &'static str {
-    match kind {
-        Kind::HostEndpoint => "hep",
-        Kind::WorkloadEndpoint => "wep",
-        Kind::Profile => "pro",
-        Kind::GlobalNetworkPolicy => "gnp",
-        Kind::NetworkPolicy => "np",
-        Kind::StagedGlobalNetworkPolicy => "sgnp",
-        Kind::StagedNetworkPolicy => "snp",
-        other => other.plural(),
-    }
 }
 
 /// The kernel set of an IP set. The name depends on the kind, because the kind of a kernel set cannot change.
@@ -217,6 +195,8 @@ fn hash(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use appliance_resources::Kind;
+
     use super::*;
 
     #[test]

@@ -25,13 +25,14 @@ use ipnet::IpNet;
 
 use crate::nft::ruleset::OF_NAT;
 use crate::nft::{
-    Chain, CtState, Element, Expr, Family, Hook, HookPoint, Interim, Op, PortRange, Rule, Set, SetKind, Side,
+    Chain, CtState, Element, Expr, Family, Hook, HookPoint, Interim, Op, PortRange, Purpose, Rule, RuleLabel,
+    Set, SetKind, Side,
 };
 use crate::rule_renderer::alternatives::{self, Conditions};
 use crate::rule_renderer::failsafe_groups::Group;
 use crate::rule_renderer::names::NAT_PREFIX;
 use crate::rule_renderer::rule_matches::in_nets;
-use crate::rule_renderer::{Table, ipvs, purposes, samples};
+use crate::rule_renderer::{Table, ipvs, samples};
 
 const PREROUTING: &str = "nat-prerouting";
 const POSTROUTING: &str = "nat-postrouting";
@@ -90,7 +91,7 @@ type Forward<'a> = (&'a Nat, &'a PortForward);
 
 /// The forwarded connections of one masquerading in one IP version.
 struct MasqueradedPath<'a> {
-    name: &'a str,
+    label: RuleLabel,
     masquerading: &'a Masquerading,
     family: Family,
     conditions: Conditions,
@@ -150,7 +151,7 @@ fn whole_addresses<'a>(table: &Table<'a>) -> Vec<Forward<'a>> {
 }
 
 /// The rules that run `action` for the arriving TCP packets of these forwards, before NAT.
-pub(super) fn to_whole_addresses(table: &mut Table<'_>, label: &str, action: &[Expr]) -> Vec<Rule> {
+pub(super) fn to_whole_addresses(table: &mut Table<'_>, label: &RuleLabel, action: &[Expr]) -> Vec<Rule> {
     let mut rules = Vec::new();
     for (nat, forward) in whole_addresses(table) {
         for (_, mut conditions) in clients(table, nat) {
@@ -270,7 +271,7 @@ fn forward_rules(
             let mut conditions = clients.clone();
             conditions.head.extend(protocol.clone());
             conditions.head.extend_from_slice(destination);
-            rules.extend(conditions.rules(table, &nat.name, action));
+            rules.extend(conditions.rules(table, &nat.name.clone().into(), action));
         }
     }
     rules
@@ -281,7 +282,10 @@ fn forward_rules(
 pub(super) fn forwarded_rules(table: &mut Table<'_>, nat: &Nat, action: &[Expr]) -> Vec<Rule> {
     let Some(forward) = nat.forward() else {
         let paths = masqueraded_paths(table, nat);
-        return paths.into_iter().flat_map(|path| path.conditions.rules(table, path.name, action)).collect();
+        return paths
+            .into_iter()
+            .flat_map(|path| path.conditions.rules(table, &path.label, action))
+            .collect();
     };
     let Some(target) = forward.address else { return Vec::new() };
 
@@ -323,25 +327,25 @@ fn masqueraded_paths<'a>(table: &mut Table<'_>, nat: &'a Nat) -> Vec<Masqueraded
         // The host's own packets have no arriving interface.
         conditions.head.push(Expr::interfaces(Side::Source, ANY));
         conditions.interfaces.push(alternatives::interfaces(Side::Destination, &masquerading.out_on));
-        paths.push(MasqueradedPath { name: &nat.name, masquerading, family, conditions });
+        paths.push(MasqueradedPath { label: nat.name.clone().into(), masquerading, family, conditions });
     }
     paths
 }
 
 fn masquerading_rules(table: &mut Table<'_>, path: &MasqueradedPath<'_>) -> Vec<Rule> {
-    let MasqueradedPath { name, masquerading, family, conditions } = path;
+    let MasqueradedPath { label, masquerading, family, conditions } = path;
     let mut rules = Vec::new();
 
     let except = Vec::from_iter(masquerading.except.iter().copied().filter(|net| Family::of(net) == *family));
     if !except.is_empty() {
         let mut excepted = conditions.clone();
         excepted.tail.extend(in_nets(table, Side::Destination, *family, &except));
-        rules.extend(excepted.rules(table, name, &[Expr::accept()]));
+        rules.extend(excepted.rules(table, label, &[Expr::accept()]));
     }
 
     let translate =
         labelled(table, masquerading.source(*family).map_or(Expr::Masquerade, Expr::TranslateSource));
-    rules.extend(conditions.clone().rules(table, name, &translate));
+    rules.extend(conditions.clone().rules(table, label, &translate));
     rules
 }
 
@@ -385,7 +389,7 @@ fn add_forward_chain(table: &mut Table<'_>, to_targets: &[Vec<Expr>], masquerade
         // A connection that began while the table was missing is known, and a host without an endpoint has no other rule for UDP.
         rules.push(with("severed", &[Expr::Severed], Expr::drop()));
 
-        let accept = |label: &str, matches: &[Expr]| with(label, matches, Expr::accept());
+        let accept = |label: &'static str, matches: &[Expr]| with(label, matches, Expr::accept());
         rules.extend(
             known_connections(table, guard).iter().map(|matches| accept("known connections", matches)),
         );
@@ -397,7 +401,7 @@ fn add_forward_chain(table: &mut Table<'_>, to_targets: &[Vec<Expr>], masquerade
         for path in masqueraded {
             let mut conditions = path.conditions.clone();
             conditions.head.push(Expr::CtState(vec![CtState::New]));
-            rules.extend(conditions.rules(table, path.name, &admit));
+            rules.extend(conditions.rules(table, &path.label, &admit));
         }
 
         let from = |name: &String| [Expr::Interface { side: Side::Source, name: name.clone() }];
@@ -406,8 +410,8 @@ fn add_forward_chain(table: &mut Table<'_>, to_targets: &[Vec<Expr>], masquerade
 
         // A late packet of a masqueraded connection is invalid, and `drops` must not blame a missing NAT rule for it.
         let invalid =
-            with(purposes::INVALID, &[Expr::CtState(vec![CtState::Invalid]), Expr::Counter], Expr::drop());
-        for mut rule in [invalid, with(purposes::ONLY_FOR_NAT, &[Expr::Counter], Expr::drop())] {
+            with(Purpose::Invalid, &[Expr::CtState(vec![CtState::Invalid]), Expr::Counter], Expr::drop());
+        for mut rule in [invalid, with(Purpose::OnlyForNat, &[Expr::Counter], Expr::drop())] {
             samples::redirect(&mut rule, table.options.samples);
             rules.push(rule);
         }
@@ -465,7 +469,7 @@ pub(super) fn add_chain(table: &mut Table<'_>, name: &str, hook: Option<Hook>, r
     table.ruleset.chains.insert(name.to_owned(), chain);
 }
 
-fn with(label: &str, matches: &[Expr], action: Expr) -> Rule {
+fn with(label: impl Into<RuleLabel>, matches: &[Expr], action: Expr) -> Rule {
     Rule::new(label, [matches, &[action]].concat())
 }
 

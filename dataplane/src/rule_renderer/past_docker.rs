@@ -77,7 +77,7 @@ fn add_labelling_chain(table: &mut Table<'_>, name: &str, forwarded: &[KeyedRule
         chain.extend(forwarded_rules(table, nat, &label));
     }
     for (_, rule) in forwarded {
-        rules.extend(kernel_rules(table, rule, PURPOSE, &label));
+        rules.extend(kernel_rules(table, rule, &PURPOSE.into(), &label));
     }
 
     // The target stays closed for a neighbour that connects to the target's own address.
@@ -96,7 +96,7 @@ fn add_chain_for_ports(table: &mut Table<'_>, of_ports: &[KeyedRule<'_>]) {
 
     let mut rules = Vec::new();
     for (_, rule) in of_ports {
-        rules.extend(kernel_rules(table, rule, PURPOSE, &[Expr::SetLabel(PASSES), Expr::ret()]));
+        rules.extend(kernel_rules(table, rule, &PURPOSE.into(), &[Expr::SetLabel(PASSES), Expr::ret()]));
     }
     add_chain(table, PUBLISHED_PORTS, None, rules);
 

@@ -8,11 +8,12 @@ use std::sync::Arc;
 use appliance_resources::packet::stage::{OnAllow, OnDeny};
 use appliance_resources::{Action, Kind, PolicyType, ResourceKey};
 
-use crate::nft::{Chain, Expr, Family, LogPrefix, Rule, Set, SetKind};
+use crate::nft::rule_label::words;
+use crate::nft::{Chain, Expr, Family, LogPrefix, Rule, RuleLabel, Set, SetKind};
 use crate::policy::rules::{PolicyRule, Rules, name_hash};
 use crate::rule_renderer::index::{Item, PartNames, divide};
 use crate::rule_renderer::rule_matches::kernel_rules;
-use crate::rule_renderer::{Table, ipvs, names, protected_host, purposes};
+use crate::rule_renderer::{Table, ipvs, names, protected_host};
 
 /// How long a limit counts as full after the last source for which it had no room. Monitoring needs some minutes to see it.
 const FULL_LIMIT_SECONDS: u32 = 600;
@@ -52,14 +53,6 @@ impl RuleChain {
     }
 }
 
-/// The direction in Calico's words.
-pub(crate) fn direction(direction: PolicyType) -> &'static str {
-    match direction {
-        PolicyType::Ingress => "ingress",
-        PolicyType::Egress => "egress",
-    }
-}
-
 /// The kernel rules for one rule of a policy or profile.
 fn rule(table: &mut Table<'_>, chain: &RuleChain, index: usize) -> Vec<Rule> {
     let (rules, rule) = (&chain.rules, &chain.rules.rules(chain.direction)[index]);
@@ -67,7 +60,9 @@ fn rule(table: &mut Table<'_>, chain: &RuleChain, index: usize) -> Vec<Rule> {
     if let Some(to_limit) = limit(table, &rules.key, chain.direction, index, rule, &actions) {
         actions = vec![to_limit];
     }
-    kernel_rules(table, rule, &label(&rules.key, chain.direction, index), &actions)
+
+    let label = RuleLabel::Policy { direction: chain.direction, index, policy: (*rules.key).clone() };
+    kernel_rules(table, rule, &label, &actions)
 }
 
 /// Those for all of its rules, without parts.
@@ -104,40 +99,41 @@ pub(super) fn divided(table: &mut Table<'_>, chain: &RuleChain) -> Vec<Rule> {
 pub(super) fn limit(
     table: &mut Table<'_>,
     key: &ResourceKey,
-    way: PolicyType,
+    direction: PolicyType,
     index: usize,
     rule: &PolicyRule,
     accept: &[Expr],
 ) -> Option<Expr> {
     let limit = rule.options.limit?;
-    let (name, label) = (names::limit(key, direction(way), index), label(key, way, index));
+    let name = names::limit(key, direction, index);
+    let label = RuleLabel::Policy { direction, index, policy: key.clone() };
+    let with_label = |exprs| Rule::new(label.clone(), exprs);
+
     let counted_before = if rule.is_before_nat { protected_host::was_published(table) } else { None };
     let uncounted = ipvs::later_packets(table).into_iter().chain(counted_before);
-    let mut rules = Vec::from_iter(uncounted.map(|matches| Rule::new(&label, [&matches, accept].concat())));
+    let mut rules = Vec::from_iter(uncounted.map(|matches| with_label([&matches, accept].concat())));
     let full = names::full_limit(&name, limit);
     table.add_set(full.clone(), Set::timed(SetKind::RecordedFamilies));
     for family in Family::ALL {
         let set = names::sources(&name, limit, family);
         table.add_set(set.clone(), Set::timed(SetKind::Sources(family)));
         let over = Expr::OverLimit { family, set: set.clone(), limit };
-        rules.push(Rule::new(
-            &label,
-            vec![Expr::NfProto(family), Expr::FirstPacket, over, Expr::Counter, Expr::drop()],
-        ));
+        rules.push(with_label(vec![
+            Expr::NfProto(family),
+            Expr::FirstPacket,
+            over,
+            Expr::Counter,
+            Expr::drop(),
+        ]));
         let record = Expr::RecordFamily { set: full.clone(), seconds: FULL_LIMIT_SECONDS };
         rules.push(Rule::new(
-            &format!("{}{}", purposes::FULL_LIMIT, names::object(key)),
+            RuleLabel::FullLimit { policy: key.clone() },
             vec![Expr::NfProto(family), Expr::FirstPacket, Expr::Uncounted { family, set, limit }, record],
         ));
     }
-    rules.push(Rule::new(&label, accept.to_vec()));
+    rules.push(with_label(accept.to_vec()));
     table.add_chain(&name, Chain::new(rules));
     Some(Expr::goto(name))
-}
-
-/// Direction and number are first, because a long label is cut at the end.
-pub(crate) fn label(key: &ResourceKey, way: PolicyType, index: usize) -> String {
-    format!("{} {index} {}", direction(way), names::object(key))
 }
 
 fn actions(table: &Table<'_>, chain: &RuleChain, rule: &PolicyRule) -> Vec<Expr> {
@@ -182,7 +178,7 @@ fn log_prefix(configured: &str, key: &ResourceKey, tier: &str) -> LogPrefix {
         }
         match characters.next() {
             Some('t') => text.push_str(tier),
-            Some('k') => text.push_str(names::short_kind(key.kind)),
+            Some('k') => text.push_str(words::short_kind(key.kind)),
             Some('n') => text.push_str(&key.name),
             Some('p') => text.push_str(&key.full_name()),
             Some(other) => text.extend(['%', other]),

@@ -9,10 +9,11 @@ use std::sync::Arc;
 use appliance_resources::Action;
 use appliance_resources::packet::stage::StageInfo;
 
-use crate::nft::{Chain, Rule};
+use crate::nft::rule_label::words;
+use crate::nft::{Chain, Purpose, Rule, RuleLabel};
 use crate::policy::desired::{PolicyList, Rules};
 use crate::rule_renderer::cache::PieceId;
-use crate::rule_renderer::index::{self, Item, PartNames, Place, Purpose};
+use crate::rule_renderer::index::{self, Item, ListUse, PartNames, Place};
 use crate::rule_renderer::policy_chains::{self, RuleChain};
 use crate::rule_renderer::sections::Owner;
 use crate::rule_renderer::{Table, names};
@@ -32,23 +33,29 @@ pub(super) struct List<'a> {
 }
 
 impl List<'_> {
-    /// The rules for the chain `endpoint`. In a short list, their labels begin with `label`.
-    pub(super) fn render(self, table: &mut Table<'_>, endpoint: &str, label: &str) -> Vec<Rule> {
+    /// The rules for the chain `endpoint`. In a short list, they belong to the endpoint, and `label` makes their labels.
+    pub(super) fn render(
+        self,
+        table: &mut Table<'_>,
+        endpoint: &str,
+        label: &dyn Fn(Purpose) -> RuleLabel,
+    ) -> Vec<Rule> {
         let (List { tier, policies, stage }, sizes) = (self, table.options.parts);
         if !sizes.divides(policies.len()) {
-            let (label, mut may_have_passed, mut rules) = (format!("{label}: "), false, Vec::new());
+            let mut rules = Vec::new();
+            let mut may_have_passed = false;
             for policy in policies.iter() {
-                let jump = self.jump(table, policy, &label);
+                let jump = self.jump(table, policy, label);
                 rules.push(if may_have_passed { unless_passed(table, jump) } else { jump });
                 may_have_passed |= policy.has_pass(stage.direction());
             }
             return rules;
         }
         let inlines = sizes.inlines(table.structure.policies.len());
-        let purpose =
-            Purpose::Enforce { direction: stage.direction(), allow: stage.allow, deny: stage.deny, inlines };
+        let list_use =
+            ListUse::Enforce { direction: stage.direction(), allow: stage.allow, deny: stage.deny, inlines };
         let owner = Owner { tier: names::tier(tier, stage.name), endpoint };
-        let rules = table.in_sections(policies, &purpose, &owner, |table, names, section| {
+        let rules = table.in_sections(policies, &list_use, &owner, |table, names, section| {
             self.section(table, names, section, inlines)
         });
         if !policies.has_pass(stage.direction()) {
@@ -68,7 +75,7 @@ impl List<'_> {
     ) -> Vec<Rule> {
         let direction = self.stage.direction();
         let items = section.iter().map(|policy| Item {
-            name: names::object(&policy.key),
+            name: words::object(&policy.key),
             conditions: Some(policy.rules(direction)),
             may_end: policy.has_pass(direction),
         });
@@ -78,7 +85,7 @@ impl List<'_> {
                 return policy_chains::plain(table, &self.chain(table, policy));
             }
             let ended = policy.has_pass(direction).then(|| index::return_if_ended(table));
-            [self.jump(table, policy, "")].into_iter().chain(ended).collect()
+            [self.jump(table, policy, &RuleLabel::Plain)].into_iter().chain(ended).collect()
         })
     }
 
@@ -86,13 +93,13 @@ impl List<'_> {
     fn is_short(self, policy: &Rules) -> bool {
         let rules = policy.rules(self.stage.direction());
         rules.len() <= INLINED_RULES_MAX
-            && names::object(&policy.key).len() <= INLINED_NAME_BYTES_MAX
+            && words::object(&policy.key).len() <= INLINED_NAME_BYTES_MAX
             && rules.iter().all(|rule| rule.action != Action::Log)
     }
 
-    fn jump(self, table: &mut Table<'_>, policy: &Arc<Rules>, label: &str) -> Rule {
+    fn jump(self, table: &mut Table<'_>, policy: &Arc<Rules>, label: &dyn Fn(Purpose) -> RuleLabel) -> Rule {
         let jump = self.chain(table, policy).jump(table);
-        Rule::new(&format!("{label}{}: {}", policy.tier, names::object(&policy.key)), vec![jump])
+        Rule::new(label(format!("{}: {}", policy.tier, words::object(&policy.key)).into()), vec![jump])
     }
 
     fn chain(self, table: &Table<'_>, policy: &Arc<Rules>) -> RuleChain {

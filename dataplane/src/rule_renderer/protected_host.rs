@@ -12,12 +12,9 @@ use appliance_resources::packet::{LOOPBACK, TCP, UDP};
 use appliance_resources::protection::{BRIDGE_SERVICES, Bridge, DHCP_SERVER_PORTS, DNS_PORT};
 use ipnet::IpNet;
 
-use crate::nft::{Chain, CtState, Element, Expr, Family, Interim, Op, Rule, Set, SetKind, Side};
+use crate::nft::{Chain, CtState, Element, Expr, Family, Interim, Op, Purpose, Rule, Set, SetKind, Side};
 use crate::policy::desired::Protected;
-use crate::rule_renderer::{Table, ipvs, purposes};
-
-/// The label of the rules that leave a packet to another stage.
-pub(crate) const OTHER_STAGE: &str = "for another stage";
+use crate::rule_renderer::{Table, ipvs};
 
 /// The bit in the label of a connection that `published` has evaluated.
 const EVALUATED: u8 = 97;
@@ -41,7 +38,7 @@ pub(super) fn before_dispatch(table: &Table<'_>, stage: Stage) -> Vec<Rule> {
     }
     if stage == Stage::Published {
         let known = Expr::CtState(vec![CtState::Established, CtState::Related]);
-        rules.push(Rule::new(OTHER_STAGE, vec![known, Expr::accept()]));
+        rules.push(Rule::new(Purpose::OtherStage, vec![known, Expr::accept()]));
     }
     rules
 }
@@ -61,14 +58,16 @@ pub(super) fn before_endpoint(table: &mut Table<'_>, stage: Stage) -> Vec<Rule> 
             ));
         }
     } else if stage == Stage::Published {
-        rules.extend(bridges.keys().map(|name| Rule::new(OTHER_STAGE, vec![at(name), Expr::accept()])));
+        rules.extend(
+            bridges.keys().map(|name| Rule::new(Purpose::OtherStage, vec![at(name), Expr::accept()])),
+        );
     } else if stage == Stage::Input {
         let accept_evaluated = match mark_bit(table) {
             Some(bit) => vec![Expr::MarkSet(bit), Expr::clear_mark(bit), Expr::accept()],
             // The later packets of the connection must reach the rule for severed ones.
             None => vec![Expr::CtState(vec![CtState::New]), Expr::HasLabel(EVALUATED), Expr::accept()],
         };
-        rules.push(Rule::new(OTHER_STAGE, accept_evaluated));
+        rules.push(Rule::new(Purpose::OtherStage, accept_evaluated));
         let ports = BRIDGE_SERVICES.map(|(protocol, port)| Element::ProtocolPort { protocol, port });
         table.add_set(SERVICES, Set::new(SetKind::ProtocolPorts, ports.into_iter().collect()));
         rules.extend(
@@ -157,7 +156,7 @@ pub(super) fn end_of_forwarding(table: &mut Table<'_>, host: &Protected) -> Vec<
     for name in host.bridges.keys() {
         rules.push(Rule::new("within a bridge", vec![from(name), to(name), Expr::accept()]));
     }
-    rules.push(Rule::new(purposes::FORWARDING_CLOSED, vec![Expr::Counter, Expr::drop()]));
+    rules.push(Rule::new(Purpose::ForwardingClosed, vec![Expr::Counter, Expr::drop()]));
     rules
 }
 
@@ -169,7 +168,7 @@ fn close_containers(table: &mut Table<'_>, host: &Protected) -> Vec<Rule> {
 
     let mut rules = Vec::from_iter(admitted.map(|(name, _)| accept_from(name)));
     rules.push(Rule::new(PUBLISHED, vec![Expr::Dnat, Expr::accept()]));
-    rules.push(Rule::new(purposes::CONTAINER_ADDRESS, vec![Expr::Counter, Expr::drop()]));
+    rules.push(Rule::new(Purpose::ContainerAddress, vec![Expr::Counter, Expr::drop()]));
 
     // The containers of the named bridges keep reaching each other, but gain no access to the other containers.
     if !host.named_bridges.is_empty() {

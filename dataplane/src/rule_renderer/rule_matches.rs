@@ -10,7 +10,9 @@ use appliance_resources::Action;
 use appliance_resources::expiry::EARLIEST;
 use ipnet::IpNet;
 
-use crate::nft::{CtState, Element, Elements, Expr, Family, Op, PortRange, Rule, Set, SetKind, Side};
+use crate::nft::{
+    CtState, Element, Elements, Expr, Family, Op, PortRange, Rule, RuleLabel, Set, SetKind, Side,
+};
 use crate::policy::desired::{Domains, EntityMatch, IcmpMatch, PolicyRule, SetId};
 use crate::policy::prefix_set::outermost;
 use crate::rule_renderer::alternatives::{self, Conditions};
@@ -26,7 +28,7 @@ const COMPARED_SOURCES_MAX: usize = 16;
 pub(crate) fn kernel_rules(
     table: &mut Table<'_>,
     rule: &PolicyRule,
-    label: &str,
+    label: &RuleLabel,
     action: &[Expr],
 ) -> Vec<Rule> {
     let families: Vec<Family> =
@@ -103,7 +105,7 @@ fn for_family(
     table: &mut Table<'_>,
     rule: &PolicyRule,
     family: Option<Family>,
-    label: &str,
+    label: &RuleLabel,
     action: &[Expr],
 ) -> Vec<Rule> {
     let sources = link_local::variants(table, &rule.source, family);

@@ -13,15 +13,14 @@ use appliance_resources::packet::TCP;
 use appliance_resources::rule::options::Limit;
 use sha2::{Digest as _, Sha256};
 
-use crate::nft::{Chain, Expr, Family, Interim, LogPrefix, Op, Per, RateLimit, Rule, Set, SetKind, Verdict};
+use crate::nft::{
+    Chain, Expr, Family, Interim, LogPrefix, Op, Per, Purpose, RateLimit, Rule, Set, SetKind, Verdict,
+};
 use crate::rule_renderer::{Table, names, trial_rules};
 
 /// The chains that end denied packets.
 pub(crate) const DENIED: &str = "denied";
 const REJECTED: &str = "rejected";
-
-/// The label of their counters.
-pub(crate) const TOTAL: &str = "all denied packets";
 
 /// The beginning of the chains that log.
 const SAMPLE: &str = "sample/";
@@ -97,10 +96,10 @@ pub(super) fn render(table: &mut Table<'_>) {
     }
 }
 
-fn add_last_chain(table: &mut Table<'_>, name: &str, end: Vec<Vec<Expr>>) {
+fn add_last_chain(table: &mut Table<'_>, name: &'static str, end: Vec<Vec<Expr>>) {
     let mut rules = Vec::new();
     if table.options.samples {
-        rules.push(Rule::new(TOTAL, vec![Expr::Counter, logging_chain(table, OF_DENIED)]));
+        rules.push(Rule::new(Purpose::AllDenied, vec![Expr::Counter, logging_chain(table, OF_DENIED)]));
     }
     rules.extend(end.into_iter().map(|exprs| Rule::new(name, exprs)));
     // `add_chain` would redirect the last rule too.

@@ -11,7 +11,7 @@ use crate::nft::Rule;
 use crate::policy::desired::{PolicyList, Rules};
 use crate::policy::policy_list::Chunk;
 use crate::rule_renderer::cache::PieceId;
-use crate::rule_renderer::index::{PartNames, Purpose};
+use crate::rule_renderer::index::{ListUse, PartNames};
 use crate::rule_renderer::{Table, names};
 
 /// A run is long if it has at least a third of its section. Each separated run costs a packet up to two more lookups.
@@ -26,7 +26,7 @@ pub(super) struct Sections {
     owners: BTreeSet<String>,
 }
 
-type Rendered<T> = HashMap<Vec<Arc<T>>, BTreeMap<Purpose, Vec<Rule>>>;
+type Rendered<T> = HashMap<Vec<Arc<T>>, BTreeMap<ListUse, Vec<Rule>>>;
 
 /// The possible beginnings of the names of the parts.
 pub(super) struct Owner<'a> {
@@ -41,12 +41,17 @@ impl Table<'_> {
     pub(super) fn in_sections(
         &mut self,
         list: &PolicyList,
-        purpose: &Purpose,
+        list_use: &ListUse,
         owner: &Owner<'_>,
         render: impl Fn(&mut Self, PartNames<'_>, &[Arc<Rules>]) -> Vec<Rule>,
     ) -> Vec<Rule> {
-        let long = LongList { list, purpose, owner, render: &render };
-        self.once(|all| &mut all.by_chunks, list.chunks(), purpose, |table, chunks| long.whole(table, chunks))
+        let long = LongList { list, list_use, owner, render: &render };
+        self.once(
+            |all| &mut all.by_chunks,
+            list.chunks(),
+            list_use,
+            |table, chunks| long.whole(table, chunks),
+        )
     }
 
     /// The result of `render`, unless the table has the rules for these entries already.
@@ -54,17 +59,17 @@ impl Table<'_> {
         &mut self,
         rendered: fn(&mut Sections) -> &mut Rendered<T>,
         entries: &[Arc<T>],
-        purpose: &Purpose,
+        list_use: &ListUse,
         render: impl FnOnce(&mut Self, &[Arc<T>]) -> Vec<Rule>,
     ) -> Vec<Rule> {
-        if let Some(known) = rendered(&mut self.sections).get(entries).and_then(|rules| rules.get(purpose)) {
+        if let Some(known) = rendered(&mut self.sections).get(entries).and_then(|rules| rules.get(list_use)) {
             return known.clone();
         }
         let rules = render(self, entries);
         rendered(&mut self.sections)
             .entry(entries.to_vec())
             .or_default()
-            .insert(purpose.clone(), rules.clone());
+            .insert(list_use.clone(), rules.clone());
         rules
     }
 }
@@ -72,7 +77,7 @@ impl Table<'_> {
 /// The arguments of [`Table::in_sections`].
 struct LongList<'a, 't> {
     list: &'a PolicyList,
-    purpose: &'a Purpose,
+    list_use: &'a ListUse,
     owner: &'a Owner<'a>,
     render: &'a RenderSection<'a, 't>,
 }
@@ -86,7 +91,7 @@ impl<'t> LongList<'_, 't> {
         let render = |table: &mut Table<'t>, chunks: &[Arc<Chunk>]| self.chunks(table, chunks);
         sizes
             .sections(chunks, |chunk| chunk.policies().len(), |chunk| chunk.policies()[0].name_hash)
-            .flat_map(|chunks| table.once(|all| &mut all.by_chunks, chunks, self.purpose, render))
+            .flat_map(|chunks| table.once(|all| &mut all.by_chunks, chunks, self.list_use, render))
             .collect()
     }
 
@@ -99,7 +104,7 @@ impl<'t> LongList<'_, 't> {
 
     /// The first section that renders a piece under a name keeps it for all its pieces. Later ones are variants.
     fn section(&self, table: &mut Table<'t>, section: &[Arc<Rules>]) -> Vec<Rule> {
-        let LongList { list, purpose, owner, render } = *self;
+        let LongList { list, list_use, owner, render } = *self;
         // Many new policies become the first of their list, which must not rename a section.
         let is_first = list.iter().next() == section.first();
         let name = if is_first { owner.tier.clone() } else { names::section(&owner.tier, &section[0].key) };
@@ -108,15 +113,15 @@ impl<'t> LongList<'_, 't> {
             has_name = has_name || table.sections.owners.insert(name.clone());
             let names = match has_name {
                 true => PartNames::of(&name),
-                false => PartNames { owner: owner.endpoint, shared: Some((&owner.tier, purpose)) },
+                false => PartNames { owner: owner.endpoint, shared: Some((&owner.tier, list_use)) },
             };
             let first = Arc::clone(&piece[0].key);
-            let id = PieceId::Section { owner: names.owner.to_owned(), first, purpose: purpose.clone() };
+            let id = PieceId::Section { owner: names.owner.to_owned(), first, list_use: list_use.clone() };
             table.cached(id, piece, |table| render(table, names, piece))
         };
         separated(section, &table.structure.lists_by_selector)
             .into_iter()
-            .flat_map(|piece| table.once(|all| &mut all.by_policies, piece, purpose, &mut render_piece))
+            .flat_map(|piece| table.once(|all| &mut all.by_policies, piece, list_use, &mut render_piece))
             .collect()
     }
 }

@@ -13,10 +13,7 @@
 //!
 //! The mask may have only three bits, so this is the bit of Pass. It has no meaning while the rules of a policy run.
 
-use crate::nft::{Expr, Family, Op, Rule, Side};
-
-/// The label of a rule that only changes the bit begins with this word.
-pub(crate) const LABEL: &str = "lookup";
+use crate::nft::{Expr, Family, Op, Rule, RuleLabel, Side};
 
 /// Sets in one kernel rule. The kernel accepts 128 expressions, and a lookup has two. For more sets, all rules are repeated.
 const SETS_PER_RULE_MAX: usize = 32;
@@ -32,7 +29,7 @@ pub(super) struct Lookup {
 
 /// The kernel rules of one policy rule in one family, without the conditions that need several sets.
 pub(super) struct Combinations<'a> {
-    pub(super) label: &'a str,
+    pub(super) label: &'a RuleLabel,
     /// Cheap matches that all alternatives have. Other packets need no lookup.
     pub(super) guard: Vec<Expr>,
     pub(super) matches: Vec<Vec<Expr>>,
@@ -87,13 +84,14 @@ impl Combinations<'_> {
     }
 
     fn deciding(&self, before_action: &[Expr]) -> Vec<Rule> {
-        let rule =
-            |matches: &Vec<Expr>| Rule::new(self.label, [matches, before_action, self.action].concat());
+        let rule = |matches: &Vec<Expr>| {
+            Rule::new(self.label.clone(), [matches, before_action, self.action].concat())
+        };
         self.matches.iter().map(rule).collect()
     }
 
     fn changing(&self, matches: impl IntoIterator<Item = Expr>, change: &Expr) -> Rule {
         let exprs = self.guard.iter().cloned().chain(matches).chain([change.clone()]);
-        Rule::new(&format!("{LABEL} {}", self.label), exprs.collect())
+        Rule::new(RuleLabel::Lookup(Some(Box::new(self.label.clone()))), exprs.collect())
     }
 }

@@ -7,22 +7,20 @@
 //! The endpoint jumps to the chain of each tier in turn, because the kernel allows only 16 nested chains. Here, the bit of Pass
 //! means that the packet is decided: it skips the later tiers, and leaves all parts of a long tier.
 
+use std::fmt::Display;
 use std::sync::Arc;
 
 use appliance_resources::packet::stage::{AtTheEnd, Stage};
 use appliance_resources::{Action, PolicyType, ResourceKey};
 
-use crate::nft::{Chain, Expr, Interim, Rule};
+use crate::nft::rule_label::words;
+use crate::nft::{Chain, Expr, Interim, Purpose, Rule, RuleLabel};
 use crate::policy::desired::{Endpoint, EndpointTier, PolicyList, ProfileRef};
 use crate::policy::rules::{Rules, name_hash};
-use crate::rule_renderer::index::{Item, Place, Purpose, divide};
-use crate::rule_renderer::policy_chains::direction;
+use crate::rule_renderer::index::{Item, ListUse, Place, divide};
 use crate::rule_renderer::rule_matches::kernel_rules;
 use crate::rule_renderer::sections::Owner;
 use crate::rule_renderer::{Table, names};
-
-/// The label of a rule that counts begins with this word and the policy.
-pub(crate) const LABEL: &str = "staged";
 
 /// The chains of one endpoint in one stage.
 #[derive(Clone)]
@@ -54,7 +52,7 @@ pub(super) fn render<'a>(
         endpoint.replacing.get(&info.direction()).filter(|_| info.end == AtTheEnd::TiersAndProfiles)?;
     let mut chain = TierChain { direction: info.direction(), is_last: true, rules: Vec::new() };
     chain.profiles(table, &endpoint.profiles);
-    replacing.iter().for_each(|key| chain.push(key, "no rule matched", vec![Expr::Counter]));
+    replacing.iter().for_each(|key| chain.count(key, &Purpose::NoRuleMatched));
     let name = names::staged(stage, key, 0);
     table.add_chain(&name, Chain::new(chain.rules).with_interim(Interim::Empty));
     Some(Staged { chains: vec![name], uses_pass_bit: false })
@@ -73,7 +71,7 @@ fn tier_chains<'a>(
         let mut chain = TierChain { direction: info.direction(), is_last, rules: Vec::new() };
         let (name, list) = (names::staged(stage, key, index), tier.policies(info.direction()));
         if chain.is_long(table, list) {
-            let tier = names::tier(&tier.name, &format!("{}/{LABEL}", info.name));
+            let tier = names::tier(&tier.name, &format!("{}/staged", info.name));
             chain.rules = chain.divided(table, list, &Owner { tier, endpoint: &name });
             is_divided = true;
         } else {
@@ -120,7 +118,7 @@ impl TierChain {
     fn divided(&self, table: &mut Table<'_>, list: &PolicyList, owner: &Owner<'_>) -> Vec<Rule> {
         table.in_sections(
             list,
-            &Purpose::Count { direction: self.direction, is_last: self.is_last },
+            &ListUse::Count { direction: self.direction, is_last: self.is_last },
             owner,
             |table, names, policies| {
                 let (all, mut rules) = (Vec::from_iter(self.deciding(policies.iter())), Vec::new());
@@ -156,7 +154,7 @@ impl TierChain {
             action.push(decided(table));
         }
         action.push(Expr::ret());
-        kernel_rules(table, rule, &self.label(&policy.key, &index.to_string()), &action)
+        kernel_rules(table, rule, &self.label(&policy.key, &index), &action)
     }
 
     /// What a profile decides is not the effect of a staged policy.
@@ -165,7 +163,7 @@ impl TierChain {
             profiles.iter().filter_map(ProfileRef::rules).flat_map(|rules| rules.rules(self.direction))
         {
             if matches!(rule.action, Action::Allow | Action::Deny) {
-                self.rules.extend(kernel_rules(table, rule, "decided by a profile", &[Expr::ret()]));
+                self.rules.extend(kernel_rules(table, rule, &"decided by a profile".into(), &[Expr::ret()]));
             }
         }
     }
@@ -174,25 +172,28 @@ impl TierChain {
     fn deny_at_the_end(&mut self, table: &Table<'_>, tier: &EndpointTier) {
         let policies = tier.policies(self.direction);
         if policies.iter().all(|policy| policy.is_staged()) {
-            let end = format!("end of tier {}", tier.name);
-            policies.iter().for_each(|policy| self.push(&policy.key, &end, vec![Expr::Counter]));
+            let end = Purpose::EndOfTier(tier.name.clone());
+            policies.iter().for_each(|policy| self.count(&policy.key, &end));
         }
         if !self.is_last {
             self.rules.push(Rule::new("no later tier applies", vec![decided(table)]));
         }
     }
 
-    fn push(&mut self, key: &ResourceKey, what: &str, exprs: Vec<Expr>) {
-        self.rules.push(Rule::new(&self.label(key, what), exprs));
+    /// Adds a rule that counts all remaining packets for a staged policy.
+    fn count(&mut self, key: &ResourceKey, reason: &Purpose) {
+        self.rules.push(Rule::new(self.label(key, reason), vec![Expr::Counter]));
     }
 
-    fn label(&self, key: &ResourceKey, what: &str) -> String {
-        format!("{LABEL} {}: {} {what}", names::staged_label(key), direction(self.direction))
+    /// `rule` is the index of a rule of the policy, or the purpose of a built-in rule.
+    fn label(&self, key: &ResourceKey, rule: &dyn Display) -> RuleLabel {
+        let detail = format!("{} {rule}", words::direction(self.direction));
+        RuleLabel::Staged { policy: names::staged_label(key), detail }
     }
 }
 
 fn item_name((policy, index): RuleOf<'_>) -> String {
-    format!("{} rule {index}", names::object(&policy.key))
+    format!("{} rule {index}", words::object(&policy.key))
 }
 
 fn decided(table: &Table<'_>) -> Expr {

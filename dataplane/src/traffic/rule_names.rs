@@ -7,11 +7,11 @@ use appliance_resources::protection::Outgoing;
 use appliance_resources::{Action, Kind, PolicyType, ResourceKey};
 
 use crate::live_trace::steps::built_in;
-use crate::nft::Rule;
 use crate::nft::netlink::counters::Count;
+use crate::nft::{Purpose, RuleLabel};
 use crate::policy::Structure;
 use crate::policy::desired::Rules;
-use crate::rule_renderer::{names, policy_chains, samples, staged_chains, trial_rules};
+use crate::rule_renderer::{samples, trial_rules};
 
 /// The policies in the kernel.
 #[derive(Clone, Debug, Default)]
@@ -65,22 +65,26 @@ impl RuleNames {
     /// What a rule with a counter does, as a step of a trace. `None` if it decides nothing. A policy that is gone has no tier
     /// and no action.
     pub fn step(&self, count: &Count) -> Option<Step> {
-        let label = count.label.as_str();
-        let Some((direction, index, mut key)) = parse(label) else {
-            let denies = label != samples::TOTAL && !label.starts_with(staged_chains::LABEL);
-            return denies.then(|| Step { action: Some(Action::Deny), ..built_in(label) });
+        let Ok(label) = count.label.parse();
+        let (direction, index, key) = match label {
+            RuleLabel::Policy { direction, index, policy } => (direction, index, policy),
+            RuleLabel::Staged { .. } | RuleLabel::Plain(Purpose::AllDenied) => return None,
+            other => return Some(Step { action: Some(Action::Deny), ..built_in(&other) }),
         };
-        let of_trial = if count.is_of_trial() { 0 } else { self.structures.len().saturating_sub(1) };
-        let found = self.sorted().iter().skip(of_trial).find_map(|all| {
+
+        // A rule of the stored policy is not looked up in the trial.
+        let skipped = if count.is_of_trial() { 0 } else { self.structures.len().saturating_sub(1) };
+        let found = self.sorted().iter().skip(skipped).find_map(|all| {
             // The label of a long name is cut, so the policy can be the next one.
             let rules = all.get(all.partition_point(|rules| *rules.key < key))?;
-            (index < rules.rules(direction).len() && self::label(&rules.key, direction, index) == label)
-                .then_some(rules)
+            let has_rule = index < rules.rules(direction).len();
+            (has_rule && stored_label(&rules.key, direction, index) == count.label).then_some(rules)
         });
-        found.iter().for_each(|rules| key.clone_from(&rules.key));
+
+        let key = found.map_or(&key, |rules| &rules.key);
         Some(Step {
             tier: found.filter(|_| key.kind != Kind::Profile).map(|rules| rules.tier.clone()),
-            policy: Some((&key).into()),
+            policy: Some(key.into()),
             rule: Some(index + 1),
             action: found.map(|rules| rules.rules(direction)[index].action),
             ..Step::default()
@@ -105,7 +109,7 @@ impl Count {
 
     /// Whether it counts the denied packets of all rules.
     pub fn is_total(&self) -> bool {
-        self.label == samples::TOTAL
+        self.label.parse() == Ok(RuleLabel::Plain(Purpose::AllDenied))
     }
 
     /// Whether its packets are denied and sampled.
@@ -121,23 +125,9 @@ impl Count {
 
 /// The [`Count::id`] for a rule of a policy or profile.
 pub fn rule_id(key: &ResourceKey, direction: PolicyType, index: usize) -> u32 {
-    samples::id(&label(key, direction, index))
+    samples::id(&stored_label(key, direction, index))
 }
 
-fn label(key: &ResourceKey, direction: PolicyType, index: usize) -> String {
-    Rule::new(&policy_chains::label(key, direction, index), Vec::new()).label().to_owned()
-}
-
-/// Reads `ingress 0 gnp/web`.
-fn parse(label: &str) -> Option<(PolicyType, usize, ResourceKey)> {
-    let mut words = label.splitn(3, ' ');
-    let (way, index, (short, name)) =
-        (words.next()?, words.next()?.parse().ok()?, words.next()?.split_once('/')?);
-    let direction = [PolicyType::Ingress, PolicyType::Egress]
-        .into_iter()
-        .find(|known| policy_chains::direction(*known) == way)?;
-    let kind = Kind::ALL.iter().copied().find(|kind| names::short_kind(*kind) == short)?;
-    let (namespace, name) =
-        name.split_once('/').map_or((None, name), |(namespace, name)| (Some(namespace.to_owned()), name));
-    Some((direction, index, ResourceKey { kind, namespace, name: name.to_owned() }))
+fn stored_label(key: &ResourceKey, direction: PolicyType, index: usize) -> String {
+    RuleLabel::Policy { direction, index, policy: key.clone() }.stored()
 }

@@ -277,7 +277,7 @@ pub(crate) fn everything() -> Ruleset {
     wanted.chains.insert("target".into(), Chain::new(vec![Rule::new("", vec![Expr::Counter])]));
     wanted.chains.insert("bare".into(), Chain::default());
     let all = every_expression().into_iter().enumerate();
-    let rules = all.map(|(number, exprs)| Rule::new(&format!("tier/policy rule {number}"), exprs)).collect();
+    let rules = all.map(|(number, exprs)| Rule::new(format!("tier/policy rule {number}"), exprs)).collect();
     wanted.chains.insert("every_rule".into(), Chain::new(rules));
     for (name, point, priority) in [
         ("pre", HookPoint::Prerouting, -305),
@@ -327,7 +327,7 @@ fn assemble((chains, sets, map, has_optional): Parts) -> Ruleset {
     let covered = nets[..map.len().min(1)].iter().chain(nets[1..].iter().filter(|_| map.is_empty()));
     wanted.sets.insert("nets4".into(), self::nets(Family::V4, &covered.copied().collect::<Vec<_>>()));
     for (name, rules) in chains {
-        let rule = |(exprs, label): (Vec<Expr>, u8)| Rule::new(&format!("label {label}"), exprs);
+        let rule = |(exprs, label): (Vec<Expr>, u8)| Rule::new(format!("label {label}"), exprs);
         wanted.chains.insert(format!("c{name}"), Chain::new(rules.into_iter().map(rule).collect()));
     }
     let verdicts = [Verdict::Goto("target".into()), Verdict::Drop, Verdict::Jump("bare".into())];
