@@ -11,7 +11,7 @@ use appliance_resources::rule::domain;
 use crate::dns::aliases::Aliases;
 use crate::dns::message::Response;
 use crate::dns::recency::Recency;
-use crate::dns::updates::Update;
+use crate::dns::updates::MemberUpdate;
 use crate::policy::desired::Domains;
 
 /// Upper limit for the addresses of one list of patterns. The one that responses have not had for the longest time gives way.
@@ -121,7 +121,7 @@ impl Book {
     }
 
     /// Notes a response. An address that a list has already is added again, in case the kernel has lost it.
-    pub(super) fn learn(&mut self, response: &Response, now: u32) -> Vec<Update> {
+    pub(super) fn learn(&mut self, response: &Response, now: u32) -> Vec<MemberUpdate> {
         let hidden_at = self.hidden.get(&(response.id, response.name.clone()));
         if hidden_at.is_some_and(|at| now.saturating_sub(*at) <= HIDDEN_SECONDS) {
             return Vec::new();
@@ -144,7 +144,7 @@ impl Book {
                 self.remember(address, &name, Seen { at: now, end });
                 for list in lists.iter().copied() {
                     updates.extend(self.admit(list, address, end));
-                    updates.push(Update::Add { list, address });
+                    updates.push(MemberUpdate::Add { list, address });
                 }
             }
         }
@@ -197,19 +197,19 @@ impl Book {
     }
 
     /// Compares a list with its sets in the kernel. The first time, it adopts their members, whose time to live is not known.
-    pub(super) fn compare(&mut self, id: u64, in_kernel: &BTreeSet<IpAddr>, now: u32) -> Vec<Update> {
+    pub(super) fn compare(&mut self, id: u64, in_kernel: &BTreeSet<IpAddr>, now: u32) -> Vec<MemberUpdate> {
         let Some(list) = self.lists.get_mut(&id) else { return Vec::new() };
         let adopts = !std::mem::replace(&mut list.has_adopted, true);
         let missing = list.members.iter().filter(|(address, _)| !in_kernel.contains(address));
-        let mut updates: Vec<Update> =
-            missing.map(|(address, _)| Update::Add { list: id, address: *address }).collect();
+        let mut updates: Vec<MemberUpdate> =
+            missing.map(|(address, _)| MemberUpdate::Add { list: id, address: *address }).collect();
         let unknown: Vec<IpAddr> =
             in_kernel.iter().copied().filter(|address| list.members.get(address).is_none()).collect();
         for address in unknown {
             if adopts {
                 updates.extend(self.admit(id, address, now.saturating_add(TTL_SECONDS_MAX + GRACE_SECONDS)));
             } else {
-                updates.push(Update::Remove { list: id, address });
+                updates.push(MemberUpdate::Remove { list: id, address });
             }
         }
         updates
@@ -222,7 +222,7 @@ impl Book {
     }
 
     /// Keeps the addresses that are in use, and removes those that have ended.
-    pub(super) fn expire(&mut self, in_use: &BTreeSet<IpAddr>, now: u32) -> Vec<Update> {
+    pub(super) fn expire(&mut self, in_use: &BTreeSet<IpAddr>, now: u32) -> Vec<MemberUpdate> {
         let mut updates = Vec::new();
         for (id, list) in &mut self.lists {
             let members: Vec<(IpAddr, u32)> =
@@ -232,7 +232,7 @@ impl Book {
                     list.members.insert(address, end.max(now.saturating_add(GRACE_SECONDS)));
                 } else if end <= now {
                     list.members.remove(&address);
-                    updates.push(Update::Remove { list: *id, address });
+                    updates.push(MemberUpdate::Remove { list: *id, address });
                 }
             }
         }
@@ -310,7 +310,7 @@ impl Book {
     }
 
     /// Adds an address to a list. Returns the removal of the one that has given way.
-    fn admit(&mut self, id: u64, address: IpAddr, end: u32) -> Option<Update> {
+    fn admit(&mut self, id: u64, address: IpAddr, end: u32) -> Option<MemberUpdate> {
         let list = self.lists.get_mut(&id)?;
         let known = list.members.get(&address).copied();
         list.members.insert(address, end.max(known.unwrap_or(0)));
@@ -325,7 +325,7 @@ impl Book {
         let address = full.members.remove_oldest()?;
         self.addresses -= 1;
         self.displaced += 1;
-        Some(Update::Remove { list: full.domains.id(), address })
+        Some(MemberUpdate::Remove { list: full.domains.id(), address })
     }
 }
 
@@ -342,7 +342,7 @@ mod tests {
     use std::net::Ipv4Addr;
 
     use super::*;
-    use crate::dns::message::Outcome;
+    use crate::dns::message::ResponseStatus;
     use crate::dns::message::tests::response;
 
     fn list(patterns: &str) -> Arc<Domains> {
@@ -353,12 +353,12 @@ mod tests {
         Ipv4Addr::from_bits(0x0a00_0000 + number as u32).into()
     }
 
-    fn learn(book: &mut Book, name: &str, number: usize, ttl: u32, now: u32) -> Vec<Update> {
+    fn learn(book: &mut Book, name: &str, number: usize, ttl: u32, now: u32) -> Vec<MemberUpdate> {
         let (name, addresses) = (name.to_owned(), vec![address(number)]);
         book.learn(
             &Response {
                 id: 0,
-                outcome: Outcome::Answer,
+                status: ResponseStatus::Answer,
                 name,
                 addresses,
                 ttl,
@@ -390,7 +390,7 @@ mod tests {
         assert_eq!(learn(&mut book, "c.example", 4, 0, 0), []);
         assert_eq!(book.ending(GRACE_SECONDS), [address(1), address(2)].into());
         assert_eq!(book.expire(&[address(2)].into(), GRACE_SECONDS + 59), []);
-        let removal = |number| [Update::Remove { list: names.id(), address: address(number) }];
+        let removal = |number| [MemberUpdate::Remove { list: names.id(), address: address(number) }];
         assert_eq!(book.expire(&none, GRACE_SECONDS + 60), removal(1));
         assert_eq!(book.expire(&none, 2 * GRACE_SECONDS + 59), removal(2));
         assert_eq!(book.expire(&none, TTL_SECONDS_MAX + GRACE_SECONDS), removal(3));
@@ -408,8 +408,10 @@ mod tests {
         }
         learn(&mut book, "again.0x.example", 0, 0, 0);
         let (list, new) = (large[0].id(), LIST_ADDRESSES_MAX);
-        let expected =
-            [Update::Remove { list, address: address(1) }, Update::Add { list, address: address(new) }];
+        let expected = [
+            MemberUpdate::Remove { list, address: address(1) },
+            MemberUpdate::Add { list, address: address(new) },
+        ];
         assert_eq!(learn(&mut book, "new.0x.example", new, 0, 0), expected);
         for number in 0..ADDRESSES_MAX {
             learn(&mut book, &format!("n.{}x.example", 1 + number % 8), number, 0, 0);
@@ -447,8 +449,10 @@ mod tests {
         let names = list("a.example");
         let (mut book, list) = (book(&[&names]), names.id());
         assert_eq!(book.compare(list, &[address(1)].into(), 0), []);
-        let expected =
-            [Update::Add { list, address: address(1) }, Update::Remove { list, address: address(2) }];
+        let expected = [
+            MemberUpdate::Add { list, address: address(1) },
+            MemberUpdate::Remove { list, address: address(2) },
+        ];
         assert_eq!(book.compare(list, &[address(2)].into(), 0), expected);
     }
 

@@ -12,7 +12,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::info;
 
-use crate::dns::lookup::{self, Answer, Learning};
+use crate::dns::lookup::{self, Answer, Visibility};
 use crate::dns::names::{Followed, Names};
 use crate::nft::Family;
 
@@ -122,7 +122,7 @@ impl Follower {
         // One at a time, so that the followed names do not wait.
         self.tasks.spawn(async move {
             for name in names {
-                drop(lookup::both_families(&name, Learning::Usual).await);
+                drop(lookup::both_families(&name, Visibility::Visible).await);
             }
         });
     }
@@ -182,7 +182,7 @@ impl Follower {
 async fn repeat(name: String, permits: Arc<Semaphore>, lookups: mpsc::Sender<Lookup>) {
     loop {
         let permit = permits.acquire().await;
-        let results = lookup::both_families(&name, Learning::Usual).await;
+        let results = lookup::both_families(&name, Visibility::Visible).await;
         drop(permit);
         let mut pause = INTERVAL_MAX;
         for (_, result) in &results {

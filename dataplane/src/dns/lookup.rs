@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
-use crate::dns::message::{Outcome, Response, query};
+use crate::dns::message::{Response, ResponseStatus, query};
 use crate::dns::names::Names;
 use crate::nft::Family;
 
@@ -31,8 +31,8 @@ pub(super) struct Answer {
 
 /// Whether the learner admits the addresses of a response, as it does for any program.
 #[derive(Clone, Copy)]
-pub(super) enum Learning<'a> {
-    Usual,
+pub(super) enum Visibility<'a> {
+    Visible,
     Hidden(&'a Names),
 }
 
@@ -46,7 +46,7 @@ pub async fn addresses_of(name: &str, names: &Names) -> Result<BTreeSet<IpAddr>,
         return Err(format!("its /etc/hosts has the address {address}, which no rule by name admits"));
     }
     let (mut addresses, mut why) = (BTreeSet::new(), "it has no address in DNS".to_owned());
-    for (_, result) in both_families(name, Learning::Hidden(names)).await {
+    for (_, result) in both_families(name, Visibility::Hidden(names)).await {
         match result {
             Ok(answer) => addresses.extend(answer.addresses),
             Err(error) => why = error,
@@ -58,12 +58,12 @@ pub async fn addresses_of(name: &str, names: &Names) -> Result<BTreeSet<IpAddr>,
 /// The result for each family. An error describes the failure of the last server.
 pub(super) async fn both_families(
     name: &str,
-    learning: Learning<'_>,
+    visibility: Visibility<'_>,
 ) -> [(Family, Result<Answer, String>); 2] {
     let servers = resolvers::of_programs();
     let (v4, v6) = tokio::join!(
-        one_family(&servers, name, Family::V4, learning),
-        one_family(&servers, name, Family::V6, learning)
+        one_family(&servers, name, Family::V4, visibility),
+        one_family(&servers, name, Family::V6, visibility)
     );
     [(Family::V4, v4), (Family::V6, v6)]
 }
@@ -72,18 +72,18 @@ async fn one_family(
     servers: &[SocketAddr],
     name: &str,
     family: Family,
-    learning: Learning<'_>,
+    visibility: Visibility<'_>,
 ) -> Result<Answer, String> {
     let mut failure = String::new();
     for server in servers {
-        let why = match timeout(SERVER_TIMEOUT, ask(*server, name, family, learning)).await {
-            Ok(Ok(Response { outcome: Outcome::Answer, addresses, ttl, .. })) => {
+        let why = match timeout(SERVER_TIMEOUT, ask(*server, name, family, visibility)).await {
+            Ok(Ok(Response { status: ResponseStatus::Answer, addresses, ttl, .. })) => {
                 let addresses =
                     addresses.into_iter().filter(|address| Family::of_address(*address) == family);
                 return Ok(Answer { addresses: addresses.collect(), ttl: Duration::from_secs(ttl.into()) });
             }
-            Ok(Ok(Response { outcome: Outcome::Refused, .. })) => "refuses the query".to_owned(),
-            Ok(Ok(Response { outcome: Outcome::Failed, .. })) => "reports a failure".to_owned(),
+            Ok(Ok(Response { status: ResponseStatus::Refused, .. })) => "refuses the query".to_owned(),
+            Ok(Ok(Response { status: ResponseStatus::Failed, .. })) => "reports a failure".to_owned(),
             Ok(Err(error)) => format!("is not usable: {error}"),
             Err(_) => "does not respond".to_owned(),
         };
@@ -92,10 +92,15 @@ async fn one_family(
     Err(failure)
 }
 
-async fn ask(server: SocketAddr, name: &str, family: Family, learning: Learning<'_>) -> io::Result<Response> {
+async fn ask(
+    server: SocketAddr,
+    name: &str,
+    family: Family,
+    visibility: Visibility<'_>,
+) -> io::Result<Response> {
     // An attacker must guess this number and the port to forge a response.
     let id = getrandom::u32().map_err(|error| io::Error::other(error.to_string()))? as u16;
-    if let Learning::Hidden(names) = learning {
+    if let Visibility::Hidden(names) = visibility {
         names.book().hide_query(id, name, names.now());
     }
     let query = query(id, name, family);

@@ -16,7 +16,7 @@ const ALIASES_MAX: usize = 16;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Response {
     pub(super) id: u16,
-    pub(super) outcome: Outcome,
+    pub(super) status: ResponseStatus,
     /// The name in the question, in the canonical form.
     pub(super) name: String,
     /// The addresses of this name and of its aliases, as far as a rule may admit them. Empty without an answer.
@@ -30,7 +30,7 @@ pub(super) struct Response {
 
 /// What a response says about its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(super) enum ResponseStatus {
     /// The name has these addresses, or none, or does not exist.
     Answer,
     /// The server does not look up names for this client.
@@ -49,18 +49,18 @@ impl Response {
         if !header.qr() || header.opcode() != Opcode::QUERY || question.qclass() != Class::IN {
             return None;
         }
-        let outcome = match header.rcode() {
+        let status = match header.rcode() {
             // The server only names other servers.
             Rcode::NOERROR if !header.ra() && !header.aa() && message.header_counts().ancount() == 0 => {
-                Outcome::Refused
+                ResponseStatus::Refused
             }
-            Rcode::NOERROR | Rcode::NXDOMAIN => Outcome::Answer,
-            Rcode::REFUSED => Outcome::Refused,
-            _ => Outcome::Failed,
+            Rcode::NOERROR | Rcode::NXDOMAIN => ResponseStatus::Answer,
+            Rcode::REFUSED => ResponseStatus::Refused,
+            _ => ResponseStatus::Failed,
         };
         let mut response = Response {
             id: header.id(),
-            outcome,
+            status,
             name: text(question.qname())?,
             addresses: Vec::new(),
             ttl: 0,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::dns::lookup::{self, Learning};
+use crate::dns::lookup::{self, Visibility};
 use crate::dns::names::Names;
 
 /// The pause between two rounds. An address is in several rounds before its end, so one failure does not close it.
@@ -19,7 +19,7 @@ pub(super) async fn run(names: Names) {
         let due = names.book().names_to_renew(names.now(), LOOKUPS_MAX);
         for name in due {
             // No program has a new address of the name, so this response must not open one. It would fill the list in the end.
-            let results = lookup::both_families(&name, Learning::Hidden(&names)).await;
+            let results = lookup::both_families(&name, Visibility::Hidden(&names)).await;
             for answer in results.into_iter().filter_map(|(_, result)| result.ok()) {
                 let ttl = answer.ttl.as_secs().try_into().unwrap_or(u32::MAX);
                 names.book().renew(&name, &answer.addresses, ttl, names.now());

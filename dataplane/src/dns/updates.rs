@@ -27,7 +27,7 @@ const PACKET_INFO_V6: [i32; 2] = [41, 50];
 
 /// A change of the sets of one list of patterns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Update {
+pub(super) enum MemberUpdate {
     Add { list: u64, address: IpAddr },
     Remove { list: u64, address: IpAddr },
 }
@@ -59,10 +59,10 @@ impl Updates {
         Ok(Updates { ipv4: Sender::open(Ipv4Addr::LOCALHOST.into())?, ipv6: OnceLock::new() })
     }
 
-    pub(super) fn apply(&self, updates: &[Update]) {
+    pub(super) fn apply(&self, updates: &[MemberUpdate]) {
         for update in updates {
-            let (Update::Add { list, address } | Update::Remove { list, address }) = *update;
-            let adds = matches!(update, Update::Add { .. });
+            let (MemberUpdate::Add { list, address } | MemberUpdate::Remove { list, address }) = *update;
+            let adds = matches!(update, MemberUpdate::Add { .. });
             self.send(key(list, Family::of_address(address), adds), address);
         }
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::foreign_drops::survey::Purpose;
+use crate::foreign_drops::survey::DropKind;
 
 /// How long the node observes after a drop that can be a problem, and after a query.
 const FULL_TIME: Duration = Duration::from_secs(30);
@@ -25,8 +25,8 @@ pub(super) struct Attention {
 
 /// What has happened since the last step of the observer.
 pub(super) struct News {
-    /// The purposes of the rules that may have dropped a packet.
-    pub(super) drops: BTreeSet<Purpose>,
+    /// The kinds of the rules that may have dropped a packet.
+    pub(super) drops: BTreeSet<DropKind>,
     /// Whether any rule of ours applies to this host.
     pub(super) has_rules: bool,
     /// Whether a user has asked for the dropped connections.
@@ -42,7 +42,7 @@ impl Attention {
 
     pub(super) fn on_step(&mut self, now: Instant, news: &News) {
         // A drop can be a problem only if it is no ban, and if a rule of ours allows the connection.
-        let may_be_problem = news.has_rules && news.drops.contains(&Purpose::Other);
+        let may_be_problem = news.has_rules && news.drops.contains(&DropKind::Other);
 
         // A look ends with the removal of base chains, for which the kernel drops all packets that wait in a queue.
         let wants_look = !news.drops.is_empty() && !news.has_queue;
@@ -77,21 +77,21 @@ mod tests {
         (0..180).filter(is_observed).collect()
     }
 
-    fn dropping(purpose: Purpose) -> News {
-        News { drops: [purpose].into(), has_rules: true, was_queried: false, has_queue: false }
+    fn dropping(kind: DropKind) -> News {
+        News { drops: [kind].into(), has_rules: true, was_queried: false, has_queue: false }
     }
 
     #[test]
     fn harmless_drops_get_one_look_in_a_minute() {
         let looks = Vec::from_iter((0..8).chain(60..68).chain(120..128));
 
-        assert_eq!(observed(|_| dropping(Purpose::Ban)), looks);
-        assert_eq!(observed(|_| News { has_rules: false, ..dropping(Purpose::Other) }), looks);
+        assert_eq!(observed(|_| dropping(DropKind::Ban)), looks);
+        assert_eq!(observed(|_| News { has_rules: false, ..dropping(DropKind::Other) }), looks);
     }
 
     #[test]
     fn host_with_a_queue_takes_no_look_of_its_own_accord() {
-        let news = |second| News { has_queue: true, was_queried: second == 20, ..dropping(Purpose::Ban) };
+        let news = |second| News { has_queue: true, was_queried: second == 20, ..dropping(DropKind::Ban) };
 
         assert_eq!(observed(news), Vec::from_iter(20..50));
     }
@@ -101,9 +101,12 @@ mod tests {
         let expected = Vec::from_iter((0..8).chain(20..50).chain(60..68).chain(120..128));
 
         assert_eq!(
-            observed(|second| dropping(if second == 20 { Purpose::Other } else { Purpose::Ban })),
+            observed(|second| dropping(if second == 20 { DropKind::Other } else { DropKind::Ban })),
             expected
         );
-        assert_eq!(observed(|second| News { was_queried: second == 20, ..dropping(Purpose::Ban) }), expected);
+        assert_eq!(
+            observed(|second| News { was_queried: second == 20, ..dropping(DropKind::Ban) }),
+            expected
+        );
     }
 }

@@ -17,7 +17,7 @@ const PACKETS_MAX: usize = 1_024;
 const LOOPBACK_INDEX: u32 = 1;
 
 /// The packets that have not ended.
-pub(super) struct Follower {
+pub(super) struct PacketFollower {
     /// Our table with its family.
     table: String,
     /// The span and the purpose of our chains, by name.
@@ -46,12 +46,12 @@ pub(super) struct Path {
     is_in_batch: bool,
 }
 
-impl Follower {
-    pub(super) fn new(table: &str, spans: &[Span]) -> Follower {
+impl PacketFollower {
+    pub(super) fn new(table: &str, spans: &[Span]) -> PacketFollower {
         let chains = |span: &Span| {
             [BEFORE, START, ENTERED, LEFT].map(|purpose| (span.chain(purpose), (*span, purpose)))
         };
-        Follower {
+        PacketFollower {
             table: format!("inet {table}"),
             chains: spans.iter().flat_map(chains).collect(),
             open: BTreeMap::new(),
@@ -187,7 +187,7 @@ mod tests {
     }
 
     fn follow(events: &[TraceEvent], has_lost: bool) -> Vec<Path> {
-        let mut follower = Follower::new("own", &[span()]);
+        let mut follower = PacketFollower::new("own", &[span()]);
         let mut paths = follower.on_batch(events, has_lost);
         paths.extend(follower.on_batch(&[], false));
         paths

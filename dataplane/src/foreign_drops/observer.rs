@@ -19,7 +19,7 @@ use crate::foreign_drops::queues::has_used_queue;
 use crate::foreign_drops::rules::{ENTERED, LEFT};
 use crate::foreign_drops::schedule::{Schedule, Watch};
 use crate::foreign_drops::span::Span;
-use crate::foreign_drops::survey::{Purpose, Survey, legacy_spans};
+use crate::foreign_drops::survey::{DropKind, Survey, legacy_spans};
 use crate::foreign_drops::tracer::Tracer;
 use crate::nft::netlink::Netlink;
 use crate::nft::netlink::other_rules::OtherRules;
@@ -54,7 +54,7 @@ struct Observer {
     /// The packets that the whole IP stack has lost, without those that our table has denied.
     lost_in_stack: Gauge,
     /// The drops that the other tables have counted.
-    counted_drops: BTreeMap<(Span, Purpose), Gauge>,
+    counted_drops: BTreeMap<(Span, DropKind), Gauge>,
     /// The first packets that were lost between our chains.
     lost_in_span: BTreeMap<Span, Gauge>,
     schedule: Schedule,
@@ -167,27 +167,27 @@ impl Observer {
         // The drops from before the start of the node need no explanation, but all those of a later table do.
         let is_first = self.surveyed.replace(current).is_none();
         let mut earlier = std::mem::take(&mut self.counted_drops);
-        for (span, purpose, _) in self.survey.counters() {
+        for (span, kind, _) in self.survey.counters() {
             let new = if is_first { Gauge::default() } else { Gauge::zero() };
-            self.counted_drops.insert((span, purpose), earlier.remove(&(span, purpose)).unwrap_or(new));
+            self.counted_drops.insert((span, kind), earlier.remove(&(span, kind)).unwrap_or(new));
         }
         Ok(())
     }
 
-    /// This and the next two methods return the purposes of the rules that may have dropped a packet since the last step.
-    fn read_their_counters(&mut self, now: Instant) -> io::Result<BTreeSet<Purpose>> {
-        let mut purposes = BTreeSet::new();
-        for (span, purpose, counters) in self.survey.counters() {
+    /// This and the next two methods return the kinds of the rules that may have dropped a packet since the last step.
+    fn read_their_counters(&mut self, now: Instant) -> io::Result<BTreeSet<DropKind>> {
+        let mut kinds = BTreeSet::new();
+        for (span, kind, counters) in self.survey.counters() {
             let Some(places) = counters else { continue };
             let mut sum = 0;
             for place in places {
                 sum += i128::from(self.others.packets(place)?);
             }
 
-            if self.counted_drops.entry((span, purpose)).or_default().update(sum..=sum).is_le() {
+            if self.counted_drops.entry((span, kind)).or_default().update(sum..=sum).is_le() {
                 continue;
             }
-            purposes.insert(purpose);
+            kinds.insert(kind);
 
             // Our counters are better, because they ignore the later packets of a connection.
             if self.watch.spans.contains(&span) {
@@ -196,14 +196,14 @@ impl Observer {
                 self.schedule.on_loss(now, span);
             }
         }
-        Ok(purposes)
+        Ok(kinds)
     }
 
-    fn read_statistics(&mut self, now: Instant) -> io::Result<BTreeSet<Purpose>> {
-        let mut purposes = BTreeSet::new();
+    fn read_statistics(&mut self, now: Instant) -> io::Result<BTreeSet<DropKind>> {
+        let mut kinds = BTreeSet::new();
         if self.survey.uncounted().next().is_none() {
             self.lost_in_stack = Gauge::default();
-            return Ok(purposes);
+            return Ok(kinds);
         }
 
         let first = IpStatistics::read();
@@ -218,20 +218,20 @@ impl Observer {
         let has_changed = self.lost_in_stack.update(lost).is_ne();
         let filters_bridges = self.context.interfaces.borrow().as_ref().is_some_and(filters_any_bridge);
 
-        for (span, purpose) in self.survey.uncounted() {
+        for (span, kind) in self.survey.uncounted() {
             let may_be_bridged = filters_bridges && IpStatistics::miss_bridged_drops(span.point);
             if has_changed || may_be_bridged || !first.cover(span.point) {
                 self.schedule.on_suspicion(now, span);
-                purposes.insert(purpose);
+                kinds.insert(kind);
             }
         }
-        Ok(purposes)
+        Ok(kinds)
     }
 
-    fn read_our_counters(&mut self, now: Instant) -> io::Result<BTreeSet<Purpose>> {
+    fn read_our_counters(&mut self, now: Instant) -> io::Result<BTreeSet<DropKind>> {
         self.lost_in_span.retain(|span, _| self.watch.spans.contains(span));
 
-        let mut purposes = BTreeSet::new();
+        let mut kinds = BTreeSet::new();
         for span in &self.watch.spans {
             let left_before = self.packets(&span.chain(LEFT))?;
             let entered = self.packets(&span.chain(ENTERED))?;
@@ -241,14 +241,14 @@ impl Observer {
             if gauge.update(entered - left_after..=entered - left_before).is_le() {
                 continue;
             }
-            purposes.extend(self.survey.uncounted().filter(|(at, _)| at == span).map(|(_, purpose)| purpose));
+            kinds.extend(self.survey.uncounted().filter(|(at, _)| at == span).map(|(_, kind)| kind));
 
             self.schedule.on_loss(now, *span);
             if let Some(tracer) = &mut self.tracer {
                 tracer.on_loss(now, *span);
             }
         }
-        Ok(purposes)
+        Ok(kinds)
     }
 
     fn packets(&self, chain: &str) -> io::Result<i128> {

@@ -15,7 +15,7 @@ use crate::nft::{Hook, HookPoint, Verdict};
 
 /// Further spans are not observed.
 const SPANS_MAX: usize = 32;
-/// The counters of one span and purpose that are read in each step. More rules count as rules without counters.
+/// The counters of one span and kind that are read in each step. More rules count as rules without counters.
 const COUNTERS_MAX: usize = 100;
 
 /// The tables of iptables-legacy that are meant for filtering, with their priority and their hooks.
@@ -26,21 +26,21 @@ const LEGACY_TABLES: [(&str, i32, &[HookPoint]); 2] = [
 
 /// Why a rule drops packets, as far as its conditions and its chain show that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Purpose {
+pub(super) enum DropKind {
     /// The rule picks out single clients, so its drops are never a problem.
     Ban,
     /// The rule can drop all clients of a service.
     Other,
 }
 
-/// The rules and policies with one purpose in a span. `None` if one of them has no counter.
-pub(super) type Counters = Option<Vec<Place>>;
+/// The rules and policies with one kind in a span. `None` if one of them has no counter.
+pub(super) type CountedRules = Option<Vec<Place>>;
 
 /// The other tables at one moment.
 #[derive(Default)]
 pub(super) struct Survey {
     /// What can drop packets in each span.
-    pub(super) spans: Vec<(Span, BTreeMap<Purpose, Counters>)>,
+    pub(super) spans: Vec<(Span, BTreeMap<DropKind, CountedRules>)>,
     /// The tables with Docker's main chain.
     docker_tables: BTreeSet<String>,
     docker_networks: Networks,
@@ -51,25 +51,25 @@ pub(super) struct Survey {
 #[derive(Default)]
 struct Exits {
     drops: Vec<DroppingRule>,
-    /// The chains to which they jump, with the purpose that the conditions of the jump show.
-    targets: BTreeSet<(String, Purpose)>,
+    /// The chains to which they jump, with the kind that the conditions of the jump show.
+    targets: BTreeSet<(String, DropKind)>,
 }
 
 /// A rule, or the policy of a chain.
 #[derive(Clone)]
 struct DroppingRule {
     place: Place,
-    purpose: Purpose,
+    kind: DropKind,
     is_counted: bool,
 }
 
-impl Purpose {
+impl DropKind {
     /// For a rule that drops, or that jumps to another chain. `table` has its family.
-    pub(super) fn of(table: &str, rule: &OtherRule) -> Purpose {
+    pub(super) fn of(table: &str, rule: &OtherRule) -> DropKind {
         let (_, name) = table.split_once(' ').unwrap_or_default();
         let is_of_banning_program = owner_of_chain(name, &rule.chain).is_some_and(bans_clients);
 
-        if rule.picks_clients || is_of_banning_program { Purpose::Ban } else { Purpose::Other }
+        if rule.picks_clients || is_of_banning_program { DropKind::Ban } else { DropKind::Other }
     }
 }
 
@@ -83,7 +83,7 @@ impl Survey {
         let chains = if tables.is_empty() { Vec::new() } else { kernel.chains()? };
 
         let mut survey = Survey::default();
-        survey.spans.extend(legacy.iter().map(|span| (*span, [(Purpose::Other, None)].into())));
+        survey.spans.extend(legacy.iter().map(|span| (*span, [(DropKind::Other, None)].into())));
 
         let mut docker_matches = Vec::new();
         for table in &tables {
@@ -102,16 +102,16 @@ impl Survey {
         Ok(survey)
     }
 
-    /// The counters of each span and purpose.
-    pub(super) fn counters(&self) -> impl Iterator<Item = (Span, Purpose, &Counters)> {
-        self.spans.iter().flat_map(|(span, by_purpose)| {
-            by_purpose.iter().map(|(purpose, counters)| (*span, *purpose, counters))
-        })
+    /// The counters of each span and kind.
+    pub(super) fn counters(&self) -> impl Iterator<Item = (Span, DropKind, &CountedRules)> {
+        self.spans
+            .iter()
+            .flat_map(|(span, by_kind)| by_kind.iter().map(|(kind, counters)| (*span, *kind, counters)))
     }
 
-    /// The spans and purposes whose drops no counter of the other tables shows.
-    pub(super) fn uncounted(&self) -> impl Iterator<Item = (Span, Purpose)> {
-        self.counters().filter(|(.., counters)| counters.is_none()).map(|(span, purpose, _)| (span, purpose))
+    /// The spans and kinds whose drops no counter of the other tables shows.
+    pub(super) fn uncounted(&self) -> impl Iterator<Item = (Span, DropKind)> {
+        self.counters().filter(|(.., counters)| counters.is_none()).map(|(span, kind, _)| (span, kind))
     }
 
     /// The program that maintains a rule, or without `rule` a policy.
@@ -148,25 +148,25 @@ impl Survey {
         let mut drops = reachable_drops(&chain.name, exits);
         if chain.policy_drops {
             let place = Place { table: chain.table.clone(), chain: chain.name.clone(), handle: None };
-            drops.push(DroppingRule { place, purpose: Purpose::Other, is_counted: chain.is_counted });
+            drops.push(DroppingRule { place, kind: DropKind::Other, is_counted: chain.is_counted });
         }
 
-        let mut by_purpose = BTreeMap::new();
-        for DroppingRule { place, purpose, is_counted } in drops {
-            add_counters(&mut by_purpose, purpose, is_counted.then(|| vec![place]));
+        let mut by_kind = BTreeMap::new();
+        for DroppingRule { place, kind, is_counted } in drops {
+            add_counters(&mut by_kind, kind, is_counted.then(|| vec![place]));
         }
-        if !by_purpose.is_empty() {
-            self.spans.push((Span::around(hook), by_purpose));
+        if !by_kind.is_empty() {
+            self.spans.push((Span::around(hook), by_kind));
         }
     }
 
     fn join_spans(&mut self) {
         self.spans.sort();
-        self.spans.dedup_by(|(next, more), (kept, by_purpose)| {
+        self.spans.dedup_by(|(next, more), (kept, by_kind)| {
             let Some(joined) = kept.join(*next) else { return false };
             *kept = joined;
-            for (purpose, counters) in std::mem::take(more) {
-                add_counters(by_purpose, purpose, counters);
+            for (kind, counters) in std::mem::take(more) {
+                add_counters(by_kind, kind, counters);
             }
             true
         });
@@ -174,8 +174,8 @@ impl Survey {
     }
 }
 
-fn add_counters(by_purpose: &mut BTreeMap<Purpose, Counters>, purpose: Purpose, more: Counters) {
-    let counters = by_purpose.entry(purpose).or_insert(Some(Vec::new()));
+fn add_counters(by_kind: &mut BTreeMap<DropKind, CountedRules>, kind: DropKind, more: CountedRules) {
+    let counters = by_kind.entry(kind).or_insert(Some(Vec::new()));
     let all = counters.take().zip(more).map(|(first, second)| [first, second].concat());
 
     *counters = all.filter(|places| places.len() <= COUNTERS_MAX);
@@ -207,32 +207,32 @@ fn exits<'a>(
             None => Vec::new(),
         };
 
-        let purpose = Purpose::of(table, rule);
+        let kind = DropKind::of(table, rule);
         let targets = rule.target.as_deref().into_iter().chain(mapped.iter().filter_map(Verdict::target));
 
         let exits = by_chain.entry(&rule.chain).or_default();
-        exits.targets.extend(targets.map(|target| (target.to_owned(), purpose)));
+        exits.targets.extend(targets.map(|target| (target.to_owned(), kind)));
         if rule.drops || mapped.contains(&Verdict::Drop) {
             let place =
                 Place { table: table.to_owned(), chain: rule.chain.clone(), handle: Some(rule.handle) };
-            exits.drops.push(DroppingRule { place, purpose, is_counted: rule.is_counted });
+            exits.drops.push(DroppingRule { place, kind, is_counted: rule.is_counted });
         }
     }
     Ok(by_chain)
 }
 
-/// Each rule behind a jump that picks out clients is a ban. If another jump leads there too, the rule occurs with both purposes.
+/// Each rule behind a jump that picks out clients is a ban. If another jump leads there too, the rule occurs with both kinds.
 fn reachable_drops(base: &str, exits: &BTreeMap<&str, Exits>) -> Vec<DroppingRule> {
     let mut drops = Vec::new();
     let mut seen = BTreeSet::new();
-    let mut waiting = vec![(base, Purpose::Other)];
+    let mut waiting = vec![(base, DropKind::Other)];
 
     while let Some((chain, of_jumps)) = waiting.pop() {
         let Some(exits) = exits.get(chain) else { continue };
-        let behind_jumps = |own: Purpose| if of_jumps == Purpose::Ban { Purpose::Ban } else { own };
+        let behind_jumps = |own: DropKind| if of_jumps == DropKind::Ban { DropKind::Ban } else { own };
 
         for rule in &exits.drops {
-            drops.push(DroppingRule { purpose: behind_jumps(rule.purpose), ..rule.clone() });
+            drops.push(DroppingRule { kind: behind_jumps(rule.kind), ..rule.clone() });
         }
         let targets = exits.targets.iter().map(|(target, own)| (target.as_str(), behind_jumps(*own)));
         waiting.extend(targets.filter(|target| seen.insert(*target)));

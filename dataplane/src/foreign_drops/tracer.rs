@@ -10,10 +10,10 @@ use appliance_resources::packet::live_trace::Flow;
 use tokio::time::Instant;
 
 use crate::foreign_drops::first_packet::{Fate, FirstPacket};
-use crate::foreign_drops::follower::{Follower, Path};
+use crate::foreign_drops::follower::{PacketFollower, Path};
 use crate::foreign_drops::rules::{ORIGINALS, set_name};
 use crate::foreign_drops::span::Span;
-use crate::foreign_drops::survey::{Purpose, Survey};
+use crate::foreign_drops::survey::{DropKind, Survey};
 use crate::nft::Family;
 use crate::nft::netlink::Netlink;
 use crate::nft::netlink::members::Translation;
@@ -30,7 +30,7 @@ const ECHO_REQUESTS: [u8; 2] = [8, 128];
 pub(super) struct Tracer {
     table: String,
     socket: TraceSocket,
-    follower: Follower,
+    follower: PacketFollower,
     last_loss: BTreeMap<Span, Instant>,
 }
 
@@ -40,7 +40,7 @@ impl Tracer {
         Ok(Tracer {
             table: table.to_owned(),
             socket: TraceSocket::open()?,
-            follower: Follower::new(table, spans),
+            follower: PacketFollower::new(table, spans),
             last_loss: BTreeMap::new(),
         })
     }
@@ -109,7 +109,7 @@ fn dropped(place: &Place, jumps: &[Place], others: &OtherRules, survey: &Survey)
     let rule = if place.handle.is_some() { Some(read(place)?) } else { None };
     let program = survey.program(place, rule.as_ref());
 
-    let bans = |rule: &OtherRule| Purpose::of(&place.table, rule) == Purpose::Ban;
+    let bans = |rule: &OtherRule| DropKind::of(&place.table, rule) == DropKind::Ban;
     let is_ban = rule.as_ref().is_some_and(bans) || jumps.iter().filter_map(read).any(|jump| bans(&jump));
     let by = ForeignDrop {
         table: place.table.clone(),

@@ -12,7 +12,7 @@
 //! A set cannot replace the chain: the oldest supported nft has no prefixes of interfaces in sets, and a named port is a set itself.
 
 use crate::nft::{Chain, Expr, Interim, Rule, RuleLabel, Side};
-use crate::rule_renderer::shared_lookups::{Combinations, Lookup};
+use crate::rule_renderer::shared_lookups::{Combinations, SetLookup};
 use crate::rule_renderer::{Table, names};
 
 /// Up to this number, each combination has a kernel rule.
@@ -33,7 +33,7 @@ pub(super) struct Conditions {
     pub(super) ports: Vec<Vec<Expr>>,
     /// The other matches.
     pub(super) tail: Vec<Expr>,
-    pub(super) lookups: Vec<Lookup>,
+    pub(super) lookups: Vec<SetLookup>,
 }
 
 impl Conditions {

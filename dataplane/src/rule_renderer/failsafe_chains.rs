@@ -19,7 +19,7 @@ use crate::nft::{
     Chain, Element, Elements, Expr, Family, Interim, Op, Purpose, Rule, RuleLabel, Set, SetKind, Side,
 };
 use crate::policy::desired::{Endpoint, ProfileRef};
-use crate::rule_renderer::failsafe_groups::Group;
+use crate::rule_renderer::failsafe_groups::FailsafeGroup;
 use crate::rule_renderer::rule_matches::kernel_rules;
 use crate::rule_renderer::{Table, names, nat, policy_chains};
 
@@ -198,7 +198,7 @@ fn configured_ports(table: &mut Table<'_>, direction: PolicyType, side: Side, ve
     let for_all = for_all.iter().map(|failsafe| (failsafe.protocol, failsafe.port)).collect();
     let mut rules = port_rules(table, set, side, &for_all, "failsafe ports".into(), verdict);
 
-    for group in Group::all(&restricted) {
+    for group in FailsafeGroup::all(&restricted) {
         if settings.ipv6 || group.family() != Some(Family::V6) {
             let mut exprs = group.matches(table, side, remote(direction, side));
             exprs.push(verdict.clone());

@@ -13,22 +13,29 @@ use crate::rule_renderer::rule_matches::in_nets;
 const SEPARATE_MAX: usize = 256;
 
 /// The failsafe ports of one kernel rule.
-pub(super) struct Group<'a> {
+pub(super) struct FailsafeGroup<'a> {
     first: &'a Failsafe,
     /// The networks of the other host, which have one IP version. Empty for all addresses.
     nets: Vec<IpNet>,
 }
 
-impl<'a> Group<'a> {
-    pub(super) fn all(failsafes: &[&'a Failsafe]) -> Vec<Group<'a>> {
+impl<'a> FailsafeGroup<'a> {
+    pub(super) fn all(failsafes: &[&'a Failsafe]) -> Vec<FailsafeGroup<'a>> {
         if failsafes.len() <= SEPARATE_MAX {
-            return failsafes.iter().map(|first| Group { first, nets: Vec::from_iter(first.net) }).collect();
+            return failsafes
+                .iter()
+                .map(|first| FailsafeGroup { first, nets: Vec::from_iter(first.net) })
+                .collect();
         }
 
         let mut groups = BTreeMap::new();
         for open in failsafes {
             let key = (open.protocol, open.port, &open.interface, open.net.as_ref().map(Family::of));
-            groups.entry(key).or_insert(Group { first: open, nets: Vec::new() }).nets.extend(open.net);
+            groups
+                .entry(key)
+                .or_insert(FailsafeGroup { first: open, nets: Vec::new() })
+                .nets
+                .extend(open.net);
         }
         groups.into_values().collect()
     }

@@ -153,7 +153,7 @@ pub(super) struct Item<'a> {
 
 /// Where the rules of an item are.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum ItemPlace {
     /// In the chain that has the list, and in each other chain with the same list.
     Owner,
     /// In a part, which these chains share.
@@ -217,7 +217,7 @@ pub(super) fn divide<'t>(
     table: &mut Table<'t>,
     names: PartNames<'_>,
     items: Vec<Item<'_>>,
-    mut render: impl FnMut(&mut Table<'t>, usize, Place) -> Vec<Rule>,
+    mut render: impl FnMut(&mut Table<'t>, usize, ItemPlace) -> Vec<Rule>,
 ) -> Vec<Rule> {
     let frequencies = Frequencies::new(items.iter().filter_map(|item| item.conditions).flatten());
     let node = |Item { name, conditions, may_end }| {
@@ -229,11 +229,11 @@ pub(super) fn divide<'t>(
         let mut nodes: Vec<Node<'_>> = run.iter_mut().filter_map(|(_, node)| node.take()).collect();
         if reserve(table, &nodes) {
             for (node, (index, _)) in nodes.iter_mut().zip(run) {
-                node.rules = render(table, *index, Place::Part);
+                node.rules = render(table, *index, ItemPlace::Part);
             }
             rules.extend(nest(table, names, nodes));
         } else {
-            rules.extend(run.iter().flat_map(|(index, _)| render(table, *index, Place::Owner)));
+            rules.extend(run.iter().flat_map(|(index, _)| render(table, *index, ItemPlace::Owner)));
         }
     }
     rules

@@ -29,7 +29,7 @@ use crate::nft::{
     Set, SetKind, Side,
 };
 use crate::rule_renderer::alternatives::{self, Conditions};
-use crate::rule_renderer::failsafe_groups::Group;
+use crate::rule_renderer::failsafe_groups::FailsafeGroup;
 use crate::rule_renderer::names::NAT_PREFIX;
 use crate::rule_renderer::rule_matches::in_nets;
 use crate::rule_renderer::{Table, ipvs, samples};
@@ -178,7 +178,7 @@ fn reserved_ports(table: &mut Table<'_>, verdict: &Expr) -> Vec<Rule> {
     }
 
     let failsafes = table.structure.settings.failsafe_inbound.iter().filter(|open| open.protocol == TCP);
-    for group in Group::all(&Vec::from_iter(failsafes)) {
+    for group in FailsafeGroup::all(&Vec::from_iter(failsafes)) {
         rules.push(reserve(&group.matches(table, Side::Destination, Side::Source)));
     }
     rules

@@ -13,7 +13,7 @@ use crate::nft::rule_label::words;
 use crate::nft::{Chain, Purpose, Rule, RuleLabel};
 use crate::policy::desired::{PolicyList, Rules};
 use crate::rule_renderer::cache::PieceId;
-use crate::rule_renderer::index::{self, Item, ListUse, PartNames, Place};
+use crate::rule_renderer::index::{self, Item, ItemPlace, ListUse, PartNames};
 use crate::rule_renderer::policy_chains::{self, RuleChain};
 use crate::rule_renderer::sections::Owner;
 use crate::rule_renderer::{Table, names};
@@ -81,7 +81,7 @@ impl List<'_> {
         });
         index::divide(table, names, items.collect(), |table, at, place| {
             let policy = &section[at];
-            if inlines && place == Place::Part && self.is_short(policy) {
+            if inlines && place == ItemPlace::Part && self.is_short(policy) {
                 return policy_chains::plain(table, &self.chain(table, policy));
             }
             let ended = policy.has_pass(direction).then(|| index::return_if_ended(table));

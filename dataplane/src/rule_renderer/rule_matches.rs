@@ -17,7 +17,7 @@ use crate::policy::desired::{Domains, EntityMatch, IcmpMatch, PolicyRule, SetId}
 use crate::policy::prefix_set::outermost;
 use crate::rule_renderer::alternatives::{self, Conditions};
 use crate::rule_renderer::link_local::{self, Variant};
-use crate::rule_renderer::shared_lookups::Lookup;
+use crate::rule_renderer::shared_lookups::SetLookup;
 use crate::rule_renderer::timers::End;
 use crate::rule_renderer::{Table, names};
 
@@ -220,7 +220,7 @@ fn conditions(
         let set = if variant.replaces_set { None } else { set.as_ref() };
         for (op, id) in [(Op::Eq, set), (Op::NotEq, not_set.as_ref())] {
             let Some(id) = id else { continue };
-            let lookup = Lookup { side, op, family, sets: selector_sets(table, id, family) };
+            let lookup = SetLookup { side, op, family, sets: selector_sets(table, id, family) };
             match &lookup.sets[..] {
                 [only] => tail.push(lookup.expr(op, only)),
                 _ => conditions.lookups.push(lookup),

@@ -20,7 +20,7 @@ const SETS_PER_RULE_MAX: usize = 32;
 
 /// A condition on an address: it is in one of the sets, or in none.
 #[derive(Clone)]
-pub(super) struct Lookup {
+pub(super) struct SetLookup {
     pub(super) side: Side,
     pub(super) op: Op,
     pub(super) family: Family,
@@ -36,7 +36,7 @@ pub(super) struct Combinations<'a> {
     pub(super) action: &'a [Expr],
 }
 
-impl Lookup {
+impl SetLookup {
     /// The match for one of the sets.
     pub(super) fn expr(&self, op: Op, set: &str) -> Expr {
         Expr::AddressSet { side: self.side, op, family: self.family, set: set.to_owned() }
@@ -46,14 +46,14 @@ impl Lookup {
 impl Combinations<'_> {
     /// The rules that also check `lookups`, of which there is at most one for each side. `checks` are jumps to chains that clear the
     /// bit unless the packet matches.
-    pub(super) fn with_lookups(&self, lookups: &[Lookup], checks: &[Expr], bit: u32) -> Vec<Rule> {
+    pub(super) fn with_lookups(&self, lookups: &[SetLookup], checks: &[Expr], bit: u32) -> Vec<Rule> {
         if lookups.is_empty() && checks.is_empty() {
             return self.deciding(&[]);
         }
         let (set, clear) = (Expr::set_mark(bit), Expr::clear_mark(bit));
-        let (required, excluded): (Vec<&Lookup>, Vec<&Lookup>) =
+        let (required, excluded): (Vec<&SetLookup>, Vec<&SetLookup>) =
             lookups.iter().partition(|lookup| lookup.op == Op::Eq);
-        let each_set = |lookup: &Lookup, change: &Expr| -> Vec<Rule> {
+        let each_set = |lookup: &SetLookup, change: &Expr| -> Vec<Rule> {
             lookup.sets.iter().map(|name| self.changing([lookup.expr(Op::Eq, name)], change)).collect()
         };
 

@@ -17,7 +17,7 @@ use crate::nft::rule_label::words;
 use crate::nft::{Chain, Expr, Interim, Purpose, Rule, RuleLabel};
 use crate::policy::desired::{Endpoint, EndpointTier, PolicyList, ProfileRef};
 use crate::policy::rules::{Rules, name_hash};
-use crate::rule_renderer::index::{Item, ListUse, Place, divide};
+use crate::rule_renderer::index::{Item, ItemPlace, ListUse, divide};
 use crate::rule_renderer::rule_matches::kernel_rules;
 use crate::rule_renderer::sections::Owner;
 use crate::rule_renderer::{Table, names};
@@ -75,8 +75,10 @@ fn tier_chains<'a>(
             chain.rules = chain.divided(table, list, &Owner { tier, endpoint: &name });
             is_divided = true;
         } else {
-            chain.rules =
-                chain.deciding(list.iter()).flat_map(|rule| chain.rule(table, rule, Place::Owner)).collect();
+            chain.rules = chain
+                .deciding(list.iter())
+                .flat_map(|rule| chain.rule(table, rule, ItemPlace::Owner))
+                .collect();
         }
         if tier.denies_at_the_end(&info) {
             chain.deny_at_the_end(table, tier);
@@ -146,11 +148,11 @@ impl TierChain {
         }
     }
 
-    fn rule(&self, table: &mut Table<'_>, (policy, index): RuleOf<'_>, place: Place) -> Vec<Rule> {
+    fn rule(&self, table: &mut Table<'_>, (policy, index): RuleOf<'_>, place: ItemPlace) -> Vec<Rule> {
         let rule = &policy.rules(self.direction)[index];
         let mut action =
             Vec::from_iter((rule.action == Action::Deny && policy.is_staged()).then_some(Expr::Counter));
-        if place == Place::Part || (!self.is_last && rule.action != Action::Pass) {
+        if place == ItemPlace::Part || (!self.is_last && rule.action != Action::Pass) {
             action.push(decided(table));
         }
         action.push(Expr::ret());
