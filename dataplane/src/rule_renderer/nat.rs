@@ -32,7 +32,7 @@ use crate::rule_renderer::alternatives::{self, Conditions};
 use crate::rule_renderer::failsafe_groups::FailsafeGroup;
 use crate::rule_renderer::names::NAT_PREFIX;
 use crate::rule_renderer::rule_matches::in_nets;
-use crate::rule_renderer::{Table, ipvs, samples};
+use crate::rule_renderer::{Table, ipvs, released, samples};
 
 const PREROUTING: &str = "nat-prerouting";
 const POSTROUTING: &str = "nat-postrouting";
@@ -429,9 +429,8 @@ fn known_connections(table: &Table<'_>, guard: &Guard) -> Vec<Vec<Expr>> {
         return vec![vec![known]];
     }
 
-    // The connections that version 0.5.0 has admitted lack the label, so any translated one passes. That is safe only if no interface
-    // forwards by itself, because the NAT of another table could otherwise complete such a path.
-    let unlabelled = guard.forwarding.is_empty().then(|| vec![known.clone(), Expr::Translated]);
+    // This match is safe only if no interface forwards by itself, because the NAT of another table could otherwise complete such a path.
+    let unlabelled = guard.forwarding.is_empty().then(|| released::unlabelled_nat_connections(known.clone()));
 
     unlabelled.into_iter().chain([vec![known, Expr::HasLabel(OF_NAT)]]).collect()
 }

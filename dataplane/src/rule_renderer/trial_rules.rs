@@ -13,11 +13,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::nft::actual::{Actual, ActualChain};
-use crate::nft::fingerprint::Fingerprint;
+use crate::nft::actual::Actual;
 use crate::nft::{Chain, Element, Elements, Expr, Family, Hook, Rule, Ruleset, Set, SetKind};
 use crate::policy::Settings;
-use crate::rule_renderer::{disarm_rules, names};
+use crate::rule_renderer::{names, released};
 
 /// The set of the address families whose packets meet the trial.
 pub(crate) const SWITCH: &str = "trial";
@@ -97,9 +96,8 @@ pub(crate) fn remove(table: &mut Actual) {
     table.sets.retain(|name, _| name != SWITCH && !name.starts_with(PREFIX));
     table.maps.retain(|name, _| !name.starts_with(PREFIX));
     table.chains.retain(|name, chain| {
-        // In a table of the release 2154495, the rule of `disarm_rules` comes first, also in a stage that only the trial has.
-        let place = usize::from(is_at(chain, 0, &disarm_rules::rule()));
-        let has_switch = is_at(chain, place, &switch(name));
+        let place = released::position_of_trial_switch(chain);
+        let has_switch = chain.rules.get(place).is_some_and(|found| found.is(&switch(name)));
         if has_switch {
             chain.rules.remove(place);
         }
@@ -109,16 +107,12 @@ pub(crate) fn remove(table: &mut Actual) {
     });
 }
 
-fn is_at(chain: &ActualChain, place: usize, rule: &Rule) -> bool {
-    chain.rules.get(place).and_then(|found| found.fingerprint()) == Some(Fingerprint::of(rule))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::nft::{Operation, script};
     use crate::rule_renderer::golden_case::{cases, desired, options, without_fingerprint};
-    use crate::rule_renderer::{RenderOptions, render};
+    use crate::rule_renderer::{RenderOptions, disarm_rules, render};
 
     /// The rulesets of two cases of `testdata/` in one table.
     fn rulesets(stored: &str, trial: &str) -> (Ruleset, Ruleset) {
@@ -163,6 +157,16 @@ mod tests {
     fn stage_that_only_the_stored_policy_has_is_empty_in_the_trial() {
         let (_, both) = rulesets("early-policy", "bare-endpoint");
         assert_eq!(both.chains["trial/pre-dnat"], Chain::default());
+    }
+
+    #[test]
+    fn trial_of_release_2154495_is_removed_behind_the_rule_for_disarming() {
+        let (stored, mut both) = rulesets("bare-endpoint", "early-policy");
+        both.chains.get_mut("pre-dnat").unwrap().rules_mut().insert(0, disarm_rules::rule());
+
+        let mut listed = Actual::committed(&both);
+        remove(&mut listed);
+        assert_eq!(listed, Actual::committed(&stored));
     }
 
     #[test]
