@@ -1,5 +1,9 @@
 //! Notices that other tables drop the first packets of connections, and finds the rule.
 //!
+//! A *span* is a range of priorities at one hook that contains the base chains of other tables. For example, the chain INPUT of
+//! iptables has the priority 0, so its span reaches from -1 to 1 at the hook `input`. A packet that passes our chain at -1 but
+//! never reaches our chain at 1 was dropped by iptables.
+//!
 //! Each base chain slows all packets down, so the node adds its chains only for a while, in steps:
 //!
 //! ```text

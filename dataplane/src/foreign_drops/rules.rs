@@ -1,12 +1,19 @@
-//! The chains that count and trace first packets around other tables. They drop and change nothing.
+//! Builds the chains that count the first packets of connections at both ends of a span, and trace samples of them. These chains
+//! never drop or change a packet.
 //!
 //! ```text
-//!  before ──► entered: counter ──► pick: @watch/on ──► choose ──► a lane: limits ──► start: set nftrace
+//!  before ──► entered: count ──► pick: is the trace on? ──► choose: which class? ──► rate limits ──► start: set nftrace
 //!  (the chains of other tables)
-//!  after  ──► left: counter ──► passed: the attempt is not pending
+//!  after  ──► left: count ─────► passed: the connection is not pending any more
 //! ```
 //!
-//! Without a trace, `pick` and `passed` are empty. The members of the set expire, so the kernel ends a trace without any process.
+//! A connection is *pending* if its first packet has entered a span and has not left it. The source port is ignored. For example,
+//! if ufw drops the SYN of 192.0.2.7 to port 443, that client is pending at this port, and its next SYN is recognised as a retry.
+//!
+//! Only a few packets in a second can be traced. So the packets are divided into *classes* with separate rate limits, as in traffic
+//! shaping. For example, a port scan exhausts the limit of the class [`OTHER`], but cannot hide a retry in the class [`REPEATED`].
+//!
+//! Without a trace, `pick` and `passed` are empty. The members of [`SWITCH`] expire, so the kernel ends a trace without any process.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +21,7 @@ use appliance_resources::packet::{LOOPBACK, TCP, UDP};
 
 use crate::foreign_drops::schedule::Watch;
 use crate::foreign_drops::span::Span;
-use crate::nft::PacketKey::{Attempt, Client, Server, Translation};
+use crate::nft::PacketKey::{Client, ClientAndServer, Server, Translation};
 use crate::nft::family::nfproto_name;
 use crate::nft::ruleset::WATCH;
 use crate::nft::{
@@ -24,54 +31,65 @@ use crate::nft::{
 
 /// The set of the address families whose packets are traced.
 pub(crate) const SWITCH: &str = "watch/on";
+/// The set of the destination ports that our own rules name.
 const NAMED_PORTS: &str = "watch/ports";
-/// Records the destination that a traced packet had before DNAT, which its events lack.
+
+/// The chain that records the destination that a traced packet had before DNAT, because trace events lack it.
 pub(super) const TRANSLATED: &str = "watch/translated";
+/// The chain that marks a connection as pending.
 const REMEMBER: &str = "watch/remember";
+/// The chain that takes this mark away.
 const PASSED: &str = "watch/passed";
 
-// The chains of each span.
+// The chains that each span has. The diagram above shows how they are connected.
 pub(super) const BEFORE: &str = "before";
 pub(super) const ENTERED: &str = "entered";
-pub(super) const LEFT: &str = "left";
-pub(super) const START: &str = "start";
 const PICK: &str = "pick";
+const CHOOSE: &str = "choose";
+pub(super) const START: &str = "start";
+const AFTER: &str = "after";
+pub(super) const LEFT: &str = "left";
 
-/// The sets of the attempts that have entered a span and have not left it.
+/// The sets of the pending connections, and how long a connection stays in them.
 const PENDING: &str = "pending";
-/// New pending attempts in a second, so that a scan does not fill their set.
-const PENDING_RATE: u32 = 1_500;
 const PENDING_SECONDS: u32 = 4;
-/// How often in a second one attempt becomes pending. A deleted member stays in its hash bucket until the kernel collects it, so
-/// without this limit, each connection of a busy client would have to search past hundreds of its earlier ones.
-const PENDING_SHARE: u32 = 10;
-/// The sets that [`TRANSLATED`] fills.
+/// How many connections can become pending in a second, so that a scan does not fill the sets.
+const PENDING_RATE: u32 = 1_500;
+/// How often in a second the same connection can become pending. A deleted member stays in its hash bucket until the kernel collects
+/// it, so without this limit, each connection of a busy client would have to search past hundreds of its earlier ones.
+const PENDING_RATE_PER_CONNECTION: u32 = 10;
+
+/// The sets that [`TRANSLATED`] fills, and how long a destination stays in them.
 pub(super) const ORIGINALS: &str = "originals";
 const ORIGINAL_SECONDS: u32 = 5;
 
-/// The packets that each lane of a span traces in a second.
-const LANE_RATE: u32 = 25;
+/// The packets of one class that each span traces in a second.
+const CLASS_RATE: u32 = 25;
 /// The same on a host with iptables-legacy, which can write each traced packet to the kernel's log.
-const LEGACY_LANE_RATE: u32 = 6;
-/// Further ports, and those of wider ranges, do not use the lane for named ports.
+const LEGACY_CLASS_RATE: u32 = 6;
+
+/// Upper limits for the ports in [`NAMED_PORTS`], and for the length of a range whose ports are included.
 const NAMED_PORTS_MAX: usize = 2_000;
 const NAMED_RANGE_MAX: usize = 16;
 
-/// A class of packets with a rate of its own, so that the other classes cannot hide it.
-struct Lane {
+/// A class of packets, which has a chain with its own rate limits.
+struct Class {
     name: &'static str,
-    /// The packets that one value of each key may use in a second.
-    shares: &'static [(PacketKey, u32)],
+    /// Limits that keep one client or server from using the whole rate of the class. For example, `(Client, 5)` allows five packets
+    /// in a second for each source address.
+    rates_per_key: &'static [(PacketKey, u32)],
 }
 
-/// For the ports in our rules. A scan of other ports does not get here, even if it has many sources.
-const NAMED: Lane = Lane { name: "named", shares: &[(Attempt, 2), (Server, 5)] };
-/// For a client whose last attempt was lost. Connections that pass do not get here.
-const REPEATED: Lane = Lane { name: "repeated", shares: &[(Attempt, 2), (Client, 15), (Server, 5)] };
-const OTHER: Lane = Lane { name: "other", shares: &[(Client, 5), (Server, 5)] };
+/// Packets to a port that our rules name. A scan of other ports does not get here, even if it has many sources.
+const NAMED: Class = Class { name: "named", rates_per_key: &[(ClientAndServer, 2), (Server, 5)] };
+/// Retries of pending connections. Connections that pass do not get here.
+const REPEATED: Class =
+    Class { name: "repeated", rates_per_key: &[(ClientAndServer, 2), (Client, 15), (Server, 5)] };
+/// Packets of connections that are not pending.
+const OTHER: Class = Class { name: "other", rates_per_key: &[(Client, 5), (Server, 5)] };
 
-/// The expressions of some rules.
-type Rules = Vec<Vec<Expr>>;
+/// The rules of a chain, each as its expressions.
+type RuleExprs = Vec<Vec<Expr>>;
 
 /// Adds the chains and sets to a table that has the policy.
 pub(crate) fn add_rules(ruleset: &mut Ruleset, watch: &Watch) {
@@ -81,31 +99,30 @@ pub(crate) fn add_rules(ruleset: &mut Ruleset, watch: &Watch) {
     }
 
     if watch.trace_ends.is_some() {
-        let rate = if watch.spans.iter().any(|span| span.has_legacy) { LEGACY_LANE_RATE } else { LANE_RATE };
-        add_shared_part(ruleset);
+        let rate =
+            if watch.spans.iter().any(|span| span.has_legacy) { LEGACY_CLASS_RATE } else { CLASS_RATE };
+        add_shared_objects(ruleset);
         for span in &watch.spans {
             add_sampling(ruleset, *span, rate);
         }
     }
 }
 
-/// Removes them from a listed table.
+/// Removes these chains and sets from a listed table.
 pub(crate) fn remove(table: &mut Actual) {
     table.sets.retain(|name, _| !name.starts_with(WATCH));
     table.chains.retain(|name, _| !name.starts_with(WATCH));
 }
 
+/// The name of a set that exists once for each IP version, such as `watch/pending-ipv4`.
 pub(super) fn set_name(purpose: &str, family: Family) -> String {
     format!("{WATCH}{purpose}-{}", nfproto_name(family))
 }
 
+/// Adds the base chains at both ends of a span, and the chains that count the first packets there.
 fn add_counters(ruleset: &mut Ruleset, span: Span) {
-    for (base, priority, counting) in [(BEFORE, span.before, ENTERED), ("after", span.after, LEFT)] {
-        let mut rules = if_opening(&span.chain(counting));
-        if span.is_tracked() {
-            let others = vec![CtState::Invalid, CtState::Established, CtState::Related];
-            rules.insert(0, vec![Expr::CtState(others), Expr::accept()]);
-        }
+    for (base, priority, counting) in [(BEFORE, span.before, ENTERED), (AFTER, span.after, LEFT)] {
+        let rules = select_first_packets(span, &span.chain(counting));
         ruleset
             .chains
             .insert(span.chain(base), Chain::base(Hook::filter(span.point, priority), labelled(rules)));
@@ -113,85 +130,92 @@ fn add_counters(ruleset: &mut Ruleset, span: Span) {
 
     // Each `accept` causes the event by which the follower knows where the packet is.
     for (counting, next) in [(ENTERED, span.chain(PICK)), (LEFT, PASSED.to_owned())] {
-        add_chain(
-            ruleset,
-            &span.chain(counting),
-            vec![vec![Expr::Counter, Expr::jump(next)], vec![Expr::accept()]],
-        );
+        let rules = vec![vec![Expr::Counter, Expr::jump(next)], vec![Expr::accept()]];
+        add_chain(ruleset, &span.chain(counting), rules);
     }
     add_chain(ruleset, &span.chain(PICK), Vec::new());
 }
 
-/// Leads the packets to a chain that can open a connection, judging by their header.
-fn if_opening(chain: &str) -> Rules {
-    let conditions = [Expr::L4Proto { op: Op::NotEq, protocol: TCP }, Expr::TcpSyn];
-    conditions.map(|condition| vec![condition, Expr::goto(chain)]).into()
+/// The rules that send the first packets of connections to a chain. Before connection tracking, only the header can tell.
+fn select_first_packets(span: Span, chain: &str) -> RuleExprs {
+    let mut rules = Vec::new();
+    if span.is_tracked() {
+        let others = vec![CtState::Invalid, CtState::Established, CtState::Related];
+        rules.push(vec![Expr::CtState(others), Expr::accept()]);
+    }
+
+    rules.push(vec![Expr::L4Proto { op: Op::NotEq, protocol: TCP }, Expr::goto(chain)]);
+    rules.push(vec![Expr::TcpSyn, Expr::goto(chain)]);
+    rules
 }
 
-/// Adds what the traces of all spans use.
-fn add_shared_part(ruleset: &mut Ruleset) {
+/// Adds the sets and chains that the traces of all spans share.
+fn add_shared_objects(ruleset: &mut Ruleset) {
     let ports = named_ports(ruleset);
     ruleset.sets.insert(NAMED_PORTS.to_owned(), Set::new(SetKind::ProtocolPorts, ports));
     ruleset.sets.insert(SWITCH.to_owned(), Set::timed(SetKind::Families));
 
-    let mut remember = Vec::new();
-    for [family, is_over] in keyed(ruleset, "frequent", Attempt, KeyUse::OverRate(PENDING_SHARE)) {
-        remember.push(vec![family, is_over, Expr::ret()]);
-    }
-    remember.extend(keyed(ruleset, PENDING, Attempt, KeyUse::Renew(PENDING_SECONDS)).map(Vec::from));
+    let mut remember = return_if_over_rate(ruleset, "frequent", ClientAndServer, PENDING_RATE_PER_CONNECTION);
+    remember
+        .extend(use_sets(ruleset, PENDING, ClientAndServer, KeyUse::Renew(PENDING_SECONDS)).map(Vec::from));
     add_chain(ruleset, REMEMBER, remember);
 
-    let passed = keyed(ruleset, PENDING, Attempt, KeyUse::Delete).map(Vec::from);
+    let passed = use_sets(ruleset, PENDING, ClientAndServer, KeyUse::Delete).map(Vec::from);
     add_chain(ruleset, PASSED, passed.into());
 
     let mut translated = Vec::new();
     for protocol in [TCP, UDP] {
-        for [family, record] in keyed(ruleset, ORIGINALS, Translation, KeyUse::Renew(ORIGINAL_SECONDS)) {
+        for [family, record] in use_sets(ruleset, ORIGINALS, Translation, KeyUse::Renew(ORIGINAL_SECONDS)) {
             translated.push(vec![family, Expr::L4Proto { op: Op::Eq, protocol }, record]);
         }
     }
     add_chain(ruleset, TRANSLATED, translated);
 }
 
+/// Adds the chains that choose the packets to trace in one span, up to `rate` in a second for each class.
 fn add_sampling(ruleset: &mut Ruleset, span: Span, rate: u32) {
-    let choose = span.chain("choose");
-    let pick = vec![Expr::NfProtoSet { set: SWITCH.to_owned() }, Expr::goto(&choose)];
-    // Such a packet may be traced since the output hook, and then needs no lane.
+    // A packet from the loopback interface may be traced since the output hook. Then only its destination must be recorded.
     let looped = vec![Expr::interfaces(Side::Source, LOOPBACK), Expr::Dnat, Expr::jump(TRANSLATED)];
+    let pick = vec![Expr::NfProtoSet { set: SWITCH.to_owned() }, Expr::goto(span.chain(CHOOSE))];
     add_chain(ruleset, &span.chain(PICK), vec![looped, pick]);
+
+    // A packet to a named port that exceeds the limits of its class returns, and continues as any other packet.
+    let is_named = Expr::ProtocolPortSet { side: Side::Destination, set: NAMED_PORTS.to_owned() };
+    let mut choose = vec![vec![is_named, Expr::jump(span.chain(NAMED.name))]];
+    for [family, is_pending] in use_sets(ruleset, PENDING, ClientAndServer, KeyUse::Find) {
+        choose.push(vec![family, is_pending, Expr::goto(span.chain(REPEATED.name))]);
+    }
+    choose.push(vec![limit(PENDING_RATE), Expr::jump(REMEMBER)]);
+    choose.push(vec![Expr::goto(span.chain(OTHER.name))]);
+    add_chain(ruleset, &span.chain(CHOOSE), choose);
+
+    for class in [NAMED, REPEATED, OTHER] {
+        add_class(ruleset, span, &class, rate);
+    }
 
     let start = vec![vec![Expr::Trace], vec![Expr::Dnat, Expr::jump(TRANSLATED)], vec![Expr::accept()]];
     add_chain(ruleset, &span.chain(START), start);
-
-    let is_named = Expr::ProtocolPortSet { side: Side::Destination, set: NAMED_PORTS.to_owned() };
-    let mut rules = vec![vec![is_named, Expr::jump(span.chain(NAMED.name))]];
-    for [family, is_pending] in keyed(ruleset, PENDING, Attempt, KeyUse::Find) {
-        rules.push(vec![family, is_pending, Expr::goto(span.chain(REPEATED.name))]);
-    }
-    rules.push(vec![limit(PENDING_RATE), Expr::jump(REMEMBER)]);
-    rules.push(vec![Expr::goto(span.chain(OTHER.name))]);
-    add_chain(ruleset, &choose, rules);
-
-    for lane in [NAMED, REPEATED, OTHER] {
-        add_lane(ruleset, span, &lane, rate);
-    }
 }
 
-fn add_lane(ruleset: &mut Ruleset, span: Span, lane: &Lane, rate: u32) {
+/// Adds the chain that starts the trace of a packet, unless the packet exceeds a limit of its class.
+fn add_class(ruleset: &mut Ruleset, span: Span, class: &Class, rate: u32) {
     let mut rules = Vec::new();
-    for (number, (key, share)) in lane.shares.iter().enumerate() {
-        let purpose = format!("{}{number}", lane.name);
-        for [family, is_over] in keyed(ruleset, &purpose, *key, KeyUse::OverRate(*share)) {
-            rules.push(vec![family, is_over, Expr::ret()]);
-        }
+    for (number, (key, key_rate)) in class.rates_per_key.iter().enumerate() {
+        rules.extend(return_if_over_rate(ruleset, &format!("{}{number}", class.name), *key, *key_rate));
     }
 
     rules.push(vec![limit(rate), Expr::goto(span.chain(START))]);
-    add_chain(ruleset, &span.chain(lane.name), rules);
+    add_chain(ruleset, &span.chain(class.name), rules);
 }
 
-/// Adds a set for each IP version. Returns for each the match on that version, and the expression with its set.
-fn keyed(ruleset: &mut Ruleset, purpose: &str, key: PacketKey, usage: KeyUse) -> [[Expr; 2]; 2] {
+/// The rules that leave the chain if more than `rate` packets in a second have the same key.
+fn return_if_over_rate(ruleset: &mut Ruleset, purpose: &str, key: PacketKey, rate: u32) -> RuleExprs {
+    let by_family = use_sets(ruleset, purpose, key, KeyUse::OverRate(rate));
+    by_family.map(|[family, is_over]| vec![family, is_over, Expr::ret()]).into()
+}
+
+/// Adds a set for each IP version. Returns two expressions for each: the match on that version, and the `usage` of its set.
+fn use_sets(ruleset: &mut Ruleset, purpose: &str, key: PacketKey, usage: KeyUse) -> [[Expr; 2]; 2] {
     Family::ALL.map(|family| {
         let set = set_name(purpose, family);
         ruleset.sets.insert(set.clone(), Set::timed(SetKind::Packets(family, key)));
@@ -221,10 +245,10 @@ fn limit(rate: u32) -> Expr {
     Expr::Limit(RateLimit { rate, per: Per::Second, burst: rate })
 }
 
-fn add_chain(ruleset: &mut Ruleset, name: &str, rules: Rules) {
+fn add_chain(ruleset: &mut Ruleset, name: &str, rules: RuleExprs) {
     ruleset.chains.insert(name.to_owned(), Chain::new(labelled(rules)).with_interim(Interim::Empty));
 }
 
-fn labelled(rules: Rules) -> Vec<Rule> {
+fn labelled(rules: RuleExprs) -> Vec<Rule> {
     rules.into_iter().map(|exprs| Rule::new("observes other tables", exprs)).collect()
 }

@@ -1,4 +1,4 @@
-//! The fields by which rules remember packets in a set.
+//! Describes how a rule remembers packets in a dynamic set: which fields of a packet form the key, and what the rule does with it.
 
 use appliance_resources::address::Family;
 
@@ -12,8 +12,8 @@ pub enum PacketKey {
     Client,
     /// The destination address, the protocol and the destination port.
     Server,
-    /// Both of these.
-    Attempt,
+    /// The fields of both, which identify a connection apart from its source port.
+    ClientAndServer,
     /// The source address and both ports, then the destination address and port before NAT. Needs a match on the protocol.
     Translation,
 }
@@ -34,7 +34,7 @@ pub enum KeyUse {
 impl PacketKey {
     /// All keys.
     pub const ALL: [PacketKey; 4] =
-        [PacketKey::Client, PacketKey::Server, PacketKey::Attempt, PacketKey::Translation];
+        [PacketKey::Client, PacketKey::Server, PacketKey::ClientAndServer, PacketKey::Translation];
 
     /// The types of the fields, as nft names them.
     pub(super) fn types(self, family: Family) -> &'static [&'static str] {
@@ -48,8 +48,8 @@ impl PacketKey {
             (PacketKey::Client, Family::V6) => &[V6],
             (PacketKey::Server, Family::V4) => &[V4, PROTOCOL, PORT],
             (PacketKey::Server, Family::V6) => &[V6, PROTOCOL, PORT],
-            (PacketKey::Attempt, Family::V4) => &[V4, V4, PROTOCOL, PORT],
-            (PacketKey::Attempt, Family::V6) => &[V6, V6, PROTOCOL, PORT],
+            (PacketKey::ClientAndServer, Family::V4) => &[V4, V4, PROTOCOL, PORT],
+            (PacketKey::ClientAndServer, Family::V6) => &[V6, V6, PROTOCOL, PORT],
             (PacketKey::Translation, Family::V4) => &[V4, PORT, PORT, V4, PORT],
             (PacketKey::Translation, Family::V6) => &[V6, PORT, PORT, V6, PORT],
         }
@@ -61,7 +61,7 @@ impl PacketKey {
         let key = match self {
             PacketKey::Client => format!("{ip} saddr"),
             PacketKey::Server => format!("{ip} daddr . meta l4proto . th dport"),
-            PacketKey::Attempt => format!("{ip} saddr . {ip} daddr . meta l4proto . th dport"),
+            PacketKey::ClientAndServer => format!("{ip} saddr . {ip} daddr . meta l4proto . th dport"),
             PacketKey::Translation => {
                 format!("{ip} saddr . th sport . th dport . ct original {ip} daddr . ct original proto-dst")
             }

@@ -1,4 +1,7 @@
-//! What the calculation contributes to the report of this node.
+//! What the calculation contributes to the report of this node: its endpoints, their policies, and the objects that it refuses.
+//!
+//! The report names each policy of each endpoint, as in `default/web`. An endpoint can have thousands, and most changes touch one.
+//! So the names are not part of the calculation: they are written after the kernel has the change, and only for the changed policies.
 
 use std::sync::Arc;
 
@@ -8,16 +11,17 @@ use appliance_resources::{EndpointReport, Refusal, SettingReport, SharedList, Un
 use crate::policy::policy_list::PolicyList;
 use crate::policy::rules::Rules;
 
-/// The enforced policies of an endpoint in the order of evaluation: for incoming packets, and for outgoing ones.
-pub(crate) type Listed = [Vec<Arc<PolicyList>>; 2];
+/// Upper limit for the names of policies in one report, which then need about 500 kB. An endpoint whose names do not fit reports
+/// only their number.
+const REPORTED_POLICIES_MAX: usize = 25_000;
 
 /// The report for the operator.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DesiredReport {
     /// Every endpoint of this node, sorted by kind, namespace and name. [`DesiredReport::endpoints`] adds their policies.
     pub endpoints: Vec<EndpointReport>,
-    /// For each endpoint, its policies for both directions. Their names are written only after the kernel has the change.
-    pub policies: Vec<Listed>,
+    /// The policies of each of these endpoints, in the same order.
+    pub policies: Vec<EndpointPolicies>,
     /// Resources that are not enforced as written, sorted by kind and name.
     pub refusals: Vec<Refusal>,
     /// The open interfaces of a host that has endpoints.
@@ -28,8 +32,12 @@ pub struct DesiredReport {
     pub settings: Vec<SettingReport>,
 }
 
-/// The names of policies in one report, with about 500 kB. Further endpoints have only their number.
-const REPORTED_POLICIES_MAX: usize = 25_000;
+/// The policies of one endpoint in the order of evaluation. Each list has policies of one tier.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct EndpointPolicies {
+    pub(super) ingress: Vec<Arc<PolicyList>>,
+    pub(super) egress: Vec<Arc<PolicyList>>,
+}
 
 impl DesiredReport {
     /// The endpoints, with `tier/policy` for each of their policies.
@@ -37,41 +45,66 @@ impl DesiredReport {
         self.endpoints_after(&DesiredReport::default(), Vec::new())
     }
 
-    /// The same, with the unchanged names taken from `known`, the endpoints of the `earlier` report.
+    /// The same result, but faster: it reuses the names in `old_endpoints`, which must be the endpoints of the report `old`.
     pub(crate) fn endpoints_after(
         &self,
-        earlier: &DesiredReport,
-        known: Vec<EndpointReport>,
+        old: &DesiredReport,
+        old_endpoints: Vec<EndpointReport>,
     ) -> Vec<EndpointReport> {
-        let (mut room, none) = (REPORTED_POLICIES_MAX, Listed::default());
-        let mut known = known.into_iter().zip(&earlier.policies);
-        let with_policies = |(endpoint, policies): (&EndpointReport, &Listed)| {
-            let (known, [ingress, egress]) = known.next().unwrap_or((EndpointReport::default(), &none));
-            let count: usize = policies.iter().flatten().map(|list| list.len()).sum();
-            let Some(left) = room.checked_sub(count) else {
-                return EndpointReport { unlisted_policies: Some(count as u64), ..endpoint.clone() };
-            };
-            room = left;
-            let ingress_policies = names(&policies[0], ingress, known.ingress_policies);
-            let egress_policies = names(&policies[1], egress, known.egress_policies);
-            EndpointReport { ingress_policies, egress_policies, ..endpoint.clone() }
-        };
-        self.endpoints.iter().zip(&self.policies).map(with_policies).collect()
+        let no_policies = EndpointPolicies::default();
+        let mut old_endpoints = old_endpoints.into_iter().zip(&old.policies);
+        let mut room = REPORTED_POLICIES_MAX;
+
+        let mut endpoints = self.endpoints.clone();
+        for (endpoint, new) in endpoints.iter_mut().zip(&self.policies) {
+            // The old endpoint at this position can be another one. Then fewer names are reused, and the result is still right.
+            let (reported, old) = old_endpoints.next().unwrap_or((EndpointReport::default(), &no_policies));
+
+            let count: usize = new.lists().map(|list| list.len()).sum();
+            if count > room {
+                endpoint.unlisted_policies = Some(count as u64);
+                continue;
+            }
+
+            room -= count;
+            endpoint.ingress_policies = update_names(reported.ingress_policies, &old.ingress, &new.ingress);
+            endpoint.egress_policies = update_names(reported.egress_policies, &old.egress, &new.egress);
+        }
+        endpoints
     }
 }
 
-/// The names of these policies. `known` has those of the `earlier` ones, or none.
-fn names(now: &[Arc<PolicyList>], earlier: &[Arc<PolicyList>], mut known: SharedList) -> SharedList {
-    let [now, mut earlier] =
-        [now, earlier].map(|lists| Vec::from_iter(lists.iter().flat_map(|list| list.iter())));
-    earlier.truncate(known.len());
-    let is_same = |(one, other): &(&&Arc<Rules>, &&Arc<Rules>)| Arc::ptr_eq(one, other);
-    let start = now.iter().zip(&earlier).take_while(is_same).count();
-    let end = now[start..].iter().rev().zip(earlier[start..].iter().rev()).take_while(is_same).count();
-    let replaced = start..known.len() - end;
-    let new = Vec::from_iter(now[start..now.len() - end].iter().map(|policy| policy.name_in_tier()));
-    if known[replaced.clone()] != new {
-        known.to_mut().splice(replaced, new);
+impl EndpointPolicies {
+    /// The lists of both directions.
+    pub(super) fn lists(&self) -> impl Iterator<Item = &Arc<PolicyList>> {
+        self.ingress.iter().chain(&self.egress)
     }
-    known
+}
+
+/// Turns the `names` of the `old` policies into those of the `new` ones. It keeps the common prefix and the common suffix, and writes
+/// only the names between them. For example, from `a b c d` to `a x d`, it replaces `b c` by `x`.
+fn update_names(mut names: SharedList, old: &[Arc<PolicyList>], new: &[Arc<PolicyList>]) -> SharedList {
+    // There are no names if the old report had no room for them.
+    let old = Vec::from_iter(old.iter().flat_map(|list| list.iter()).take(names.len()));
+    let new = Vec::from_iter(new.iter().flat_map(|list| list.iter()));
+
+    let prefix = common_length(old.iter().copied(), new.iter().copied());
+    let suffix = common_length(old[prefix..].iter().copied().rev(), new[prefix..].iter().copied().rev());
+
+    let replaced = prefix..names.len() - suffix;
+    let written = Vec::from_iter(new[prefix..new.len() - suffix].iter().map(|policy| policy.name_in_tier()));
+
+    // A policy with new rules keeps its name. Then the list stays shared with the published report.
+    if names[replaced.clone()] != written {
+        names.to_mut().splice(replaced, written);
+    }
+    names
+}
+
+/// The number of policies with which both sequences begin. A parsed policy never changes, so its address identifies it.
+fn common_length<'a>(
+    old: impl Iterator<Item = &'a Arc<Rules>>,
+    new: impl Iterator<Item = &'a Arc<Rules>>,
+) -> usize {
+    old.zip(new).take_while(|(old, new)| Arc::ptr_eq(old, new)).count()
 }

@@ -178,7 +178,7 @@ impl NodePolicyInputs<'_> {
                 .filter(|policy| !policy.is_staged())
         };
         let tiers: BTreeSet<&str> =
-            tiered.listed.iter().flatten().filter_map(|list| Some(&*list.iter().next()?.tier)).collect();
+            tiered.listed.lists().filter_map(|list| Some(&*list.iter().next()?.tier)).collect();
         let tiers = tiers.into_iter().map(|tier| ResourceKey::global(Kind::Tier, tier));
         let rules = || {
             policies()

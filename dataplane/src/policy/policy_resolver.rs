@@ -13,7 +13,7 @@ use ipnet::IpNet;
 
 use crate::policy::active_policies::{ActivePolicies, Scopes};
 use crate::policy::desired::{Endpoint, ProfileRef};
-use crate::policy::desired_report::Listed;
+use crate::policy::desired_report::EndpointPolicies;
 use crate::policy::effective_labels::profiles_of;
 use crate::policy::parsed::Policy;
 use crate::policy::policy_list::Edit;
@@ -24,10 +24,10 @@ use crate::policy::selected::Selected;
 /// The policies of an endpoint in their tiers. All endpoints with the same scopes share it.
 pub(crate) struct Tiered<'a> {
     pub(crate) scopes: &'a Scopes,
-    /// With those that cannot be enforced.
-    pub(crate) listed: Listed,
+    /// The policies for the report, which include those that cannot be enforced.
+    pub(crate) listed: EndpointPolicies,
     selected: &'a Selected,
-    /// With its tiers only.
+    /// The part of the result that depends only on the policies. [`resolve`] completes a copy for each endpoint.
     endpoint: Endpoint,
 }
 
@@ -40,12 +40,15 @@ impl<'a> Tiered<'a> {
     ) -> Tiered<'a> {
         let mut with_unusable = selected.enforced.clone();
         selected.unusable.values().for_each(|policy| with_unusable.edit(Edit::Add, policy));
-        let mut listed = with_unusable.sorted(tiers);
-        // Each of these is in another class too.
-        listed.remove(&PolicyClass::Forward);
-        let listed = [PolicyType::Ingress, PolicyType::Egress].map(|direction| {
-            listed.values().flatten().map(|tier| tier.policies(direction).clone()).collect()
-        });
+
+        // A policy for forwarded packets is in another class too, and must be listed only once.
+        let mut by_class = with_unusable.sorted(tiers);
+        by_class.remove(&PolicyClass::Forward);
+        let lists =
+            |direction| by_class.values().flatten().map(|tier| tier.policies(direction).clone()).collect();
+        let listed =
+            EndpointPolicies { ingress: lists(PolicyType::Ingress), egress: lists(PolicyType::Egress) };
+
         let endpoint = Endpoint { tiers: selected.enforced.sorted(tiers), ..Endpoint::default() };
         let mut tiered = Tiered { scopes, listed, selected, endpoint };
         tiered.add_staged(all, tiers);

@@ -41,7 +41,7 @@ fn sets() -> Vec<(&'static str, Set)> {
         ("dns/learned4", Set::timed(SetKind::Learned(Family::V4))),
         ("dns/learned6", Set::timed(SetKind::Learned(Family::V6))),
         ("dns/unused", Set::timed(SetKind::Learned(Family::V4))),
-        ("attempts", Set::timed(SetKind::Packets(Family::V4, PacketKey::Attempt))),
+        ("attempts", Set::timed(SetKind::Packets(Family::V4, PacketKey::ClientAndServer))),
         ("clients", Set::timed(SetKind::Packets(Family::V4, PacketKey::Client))),
         ("translations", Set::timed(SetKind::Packets(Family::V6, PacketKey::Translation))),
         ("empty", nets(Family::V4, &[])),
@@ -179,7 +179,7 @@ fn every_statement() -> Vec<Expr> {
         statements.push(Expr::PacketSet {
             set: "attempts".into(),
             family: Family::V4,
-            key: PacketKey::Attempt,
+            key: PacketKey::ClientAndServer,
             usage,
         });
     }
