@@ -19,7 +19,7 @@ pub async fn in_kernel(nft: &Path, table: &str) -> Result<BTreeSet<String>, NftE
     Ok(listing.map(|listing| in_text(&listing)).unwrap_or_default())
 }
 
-/// The same without the endpoints that are only observed.
+/// The endpoints whose packets that table can deny. These are the filtered ones, without those that are only observed.
 pub async fn closed_in_kernel(nft: &Path, table: &str) -> Result<BTreeSet<String>, NftError> {
     let listing = Kernel::open(nft, table).text().await?.unwrap_or_default();
     Ok(closed_in_text(&listing))

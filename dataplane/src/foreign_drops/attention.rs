@@ -12,12 +12,13 @@ use crate::foreign_drops::survey::DropKind;
 
 /// How long the node observes after a drop that can be a problem, and after a query.
 const FULL_TIME: Duration = Duration::from_secs(30);
-/// The duration of a look at harmless drops. The first two packets of a client can be needed to start the trace.
+/// How long the node observes harmless drops, which is called a *look*. The first two packets of a client can be needed to start the
+/// trace.
 const LOOK_TIME: Duration = Duration::from_secs(8);
 /// The shortest time from the start of one look to the next.
 const LOOK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Whether the node may observe at the moment.
+/// Decides whether the node may have its observing chains in the kernel at the moment.
 pub(super) struct Attention {
     until: Instant,
     next_look: Instant,
@@ -44,7 +45,8 @@ impl Attention {
         // A drop can be a problem only if it is no ban, and if a rule of ours allows the connection.
         let may_be_problem = news.has_rules && news.drops.contains(&DropKind::Other);
 
-        // A look ends with the removal of base chains, for which the kernel drops all packets that wait in a queue.
+        // A host with a queue gets no looks. Each look ends with the removal of base chains, and the kernel then drops all packets
+        // that wait in a queue.
         let wants_look = !news.drops.is_empty() && !news.has_queue;
 
         if may_be_problem || news.was_queried {

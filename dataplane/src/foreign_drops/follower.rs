@@ -1,6 +1,7 @@
-//! Collects trace events by packet, from the span that chooses it to its end.
+//! Follows each traced packet from the span in which it was sampled to its end, by collecting its trace events.
 //!
-//! No event says that a packet has passed everything. So a packet ends with a drop, or when a whole batch has no event of it.
+//! No event says that a packet has passed everything. So a packet ends with a drop, or when it has no event in a whole *batch*: the
+//! events of one read from the socket.
 
 use std::collections::BTreeMap;
 
@@ -11,9 +12,9 @@ use crate::foreign_drops::span::Span;
 use crate::nft::netlink::other_rules::Place;
 use crate::nft::netlink::trace::{Outcome, TraceEvent};
 
-/// Packets that have not ended, and those that one batch returns. Another program may trace all packets.
+/// Upper limit for the packets that have not ended, and for those that one batch returns. Another program may trace all packets.
 const PACKETS_MAX: usize = 1_024;
-/// The same in each network namespace.
+/// The index of the interface `lo`, which is the same in each network namespace.
 const LOOPBACK_INDEX: u32 = 1;
 
 /// The packets that have not ended.
@@ -22,6 +23,7 @@ pub(super) struct PacketFollower {
     table: String,
     /// The span and the purpose of our chains, by name.
     chains: BTreeMap<String, (Span, &'static str)>,
+    /// The packets that have not ended, by the id in their events.
     open: BTreeMap<u32, Path>,
     ended: Vec<Path>,
 }
@@ -39,10 +41,12 @@ pub(super) struct Path {
     pub(super) leaving: Option<u32>,
     /// The last span that it has entered.
     pub(super) span: Option<Span>,
+    /// Whether it has reached the end of that span.
     pub(super) has_left: bool,
     pub(super) dropped_by: Option<Place>,
     /// The rules of another table that have led to the current chain.
     pub(super) jumps: Vec<Place>,
+    /// Whether the current batch has an event of it.
     is_in_batch: bool,
 }
 
@@ -81,7 +85,7 @@ impl PacketFollower {
         let is_own = event.table() == self.table;
         let role = if is_own { self.chains.get(&event.chain).copied() } else { None };
 
-        // A later packet can have the same id.
+        // The kernel reuses ids. An event belongs to a later packet if it starts a trace, or if it enters a span again.
         let last_span = self.open.get(&event.id).and_then(|path| path.span);
         let enters_again = matches!(role, Some((span, BEFORE)) if Some(span) <= last_span);
         let is_first_event = matches!(role, Some((_, START))) && event.flow.is_some();
@@ -107,7 +111,7 @@ impl PacketFollower {
                 path.dropped_by = Some(place(event));
                 self.finish(event.id);
             }
-            // It is no first packet, our table drops it, or a program decides about it.
+            // The packet is of no interest if it opens no connection, if our table drops it, or if a program decides about it.
             (Some((_, BEFORE)), Outcome::Accept) | (_, Outcome::Drop | Outcome::Taken) => {
                 self.open.remove(&event.id);
             }
@@ -130,7 +134,8 @@ impl PacketFollower {
 }
 
 impl Path {
-    /// False if only another trace has chosen the packet. One from `lo` had another id when it was chosen.
+    /// Whether our own rules can have started the trace of this packet, and not those of another program. A packet that arrives at `lo`
+    /// had another id when its trace started.
     fn may_be_chosen(&self) -> bool {
         self.span.is_some() || self.arriving == Some(LOOPBACK_INDEX)
     }
@@ -141,6 +146,7 @@ impl Path {
         self.has_left = false;
     }
 
+    /// Keeps `jumps` equal to the call stack of the other table's chains.
     fn follow_jumps(&mut self, event: &TraceEvent) {
         if let Some(returned_to) = self.jumps.iter().position(|jump| jump.chain == event.chain) {
             self.jumps.truncate(returned_to);

@@ -1,9 +1,12 @@
 //! Notices a change in the difference of two counters that cannot be read at the same moment.
+//!
+//! Packets pass between the two readings, so a reading gives only a range for the difference, such as 5 to 9. The gauge keeps the
+//! intersection of these ranges. It reports a change only when a new range, such as 10 to 12, lies outside of that.
 
 use std::cmp::Ordering;
 use std::ops::RangeInclusive;
 
-/// The number of packets that have entered but not left, as far as it is known.
+/// The range of the number of packets that have entered but not left. `None` before the first reading.
 #[derive(Default)]
 pub(super) struct Gauge(Option<RangeInclusive<i128>>);
 
@@ -13,7 +16,7 @@ impl Gauge {
         Gauge(Some(0..=0))
     }
 
-    /// Takes the limits of the current number, and says whether it is certainly greater or less than the last one.
+    /// Takes the range of a new reading. Returns `Greater` or `Less` if the number has certainly changed, and otherwise `Equal`.
     pub(super) fn update(&mut self, reading: RangeInclusive<i128>) -> Ordering {
         let Some(known) = self.0.replace(reading.clone()) else { return Ordering::Equal };
 

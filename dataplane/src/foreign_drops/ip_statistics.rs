@@ -1,7 +1,7 @@
-//! Reads how many packets have entered and left the kernel's IP stack. The kernel counts them in any case.
+//! Reads how many packets have entered and left the kernel's IP stack. These counters always exist, so they cost packets nothing.
 //!
-//! It does not count the drops of netfilter, so these are in the difference. Other packets are too, such as multicast without a
-//! receiver. So the difference is only a reason to count exactly.
+//! No counter has the drops of netfilter, so they show as the difference between both numbers. That difference also has harmless
+//! losses, such as multicast without a receiver. So its growth is only a reason to count exactly, with chains of our own.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,7 +18,8 @@ const ENDED: [&str; 7] = [
     "InDiscards",
     "ReasmReqds",
 ];
-/// Counts before postrouting. Older kernels lack it, and their other counters show no drop in the output hook.
+/// The counter of the sent packets, just before `postrouting`. Older kernels lack it, and their other counters show no drop in the
+/// output hook.
 const TRANSMITTED: &str = "OutTransmits";
 
 /// The sums of both IP versions, by name.

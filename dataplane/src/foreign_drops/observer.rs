@@ -121,6 +121,7 @@ impl Observer {
         })
     }
 
+    /// Reads all counters and the traced packets, and decides which chains the table needs next.
     fn step(&mut self) -> io::Result<Vec<FirstPacket>> {
         let now = Instant::now();
         self.update_survey(now)?;
@@ -154,6 +155,7 @@ impl Observer {
         Ok(packets)
     }
 
+    /// Reads the other tables again if they have changed, unless the last survey was too recent.
     fn update_survey(&mut self, now: Instant) -> io::Result<()> {
         let current = (self.others.generation()?, legacy_spans());
         if now < self.next_survey || self.surveyed.as_ref() == Some(&current) {
@@ -174,7 +176,8 @@ impl Observer {
         Ok(())
     }
 
-    /// This and the next two methods return the kinds of the rules that may have dropped a packet since the last step.
+    /// Reads the counters of the dropping rules in other tables. Like the next two methods, it returns the kinds of the rules that may
+    /// have dropped a packet since the last step.
     fn read_their_counters(&mut self, now: Instant) -> io::Result<BTreeSet<DropKind>> {
         let mut kinds = BTreeSet::new();
         for (span, kind, counters) in self.survey.counters() {
@@ -189,7 +192,7 @@ impl Observer {
             }
             kinds.insert(kind);
 
-            // Our counters are better, because they ignore the later packets of a connection.
+            // If our own counters observe this span, only they start a trace, because they ignore the later packets of a connection.
             if self.watch.spans.contains(&span) {
                 self.schedule.on_suspicion(now, span);
             } else {
@@ -199,6 +202,7 @@ impl Observer {
         Ok(kinds)
     }
 
+    /// Looks for losses in the statistics of the IP stack, if another table has a dropping rule without a counter.
     fn read_statistics(&mut self, now: Instant) -> io::Result<BTreeSet<DropKind>> {
         let mut kinds = BTreeSet::new();
         if self.survey.uncounted().next().is_none() {
@@ -213,7 +217,7 @@ impl Observer {
         }
         let second = IpStatistics::read();
 
-        // A falling number counts too, because its cause could hide as many drops.
+        // A falling number counts as a change too, because whatever lowers it could hide as many drops.
         let lost = first.entered() - second.left() - denied..=second.entered() - first.left() - denied;
         let has_changed = self.lost_in_stack.update(lost).is_ne();
         let filters_bridges = self.context.interfaces.borrow().as_ref().is_some_and(filters_any_bridge);
@@ -228,6 +232,7 @@ impl Observer {
         Ok(kinds)
     }
 
+    /// Compares our counters at both ends of each observed span.
     fn read_our_counters(&mut self, now: Instant) -> io::Result<BTreeSet<DropKind>> {
         self.lost_in_span.retain(|span, _| self.watch.spans.contains(span));
 

@@ -1,4 +1,4 @@
-//! Says whether packets wait for a program at times, as they do for Suricata or for our learner of DNS names.
+//! Finds out whether a program receives packets through NFQUEUE, as Suricata and our learner of DNS names do.
 
 use crate::foreign_drops::ip_statistics::network_file;
 

@@ -14,7 +14,7 @@ const TRACE_TIME: Duration = Duration::from_secs(5);
 /// How long the rules of a trace stay after its end, so that the next one needs no change of rules.
 const REUSE_TIME: Duration = Duration::from_secs(10);
 
-/// What our table should have.
+/// Which spans our table should observe, and whether it should trace packets there.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Watch {
     /// The spans with counters.
@@ -32,12 +32,12 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    /// Packets may get lost in this span.
+    /// Starts or prolongs the counting in a span, because packets may be getting lost there.
     pub(super) fn on_suspicion(&mut self, now: Instant, span: Span) {
         self.counted_until.insert(span, now + WAIT_TIME);
     }
 
-    /// A packet was lost in this span.
+    /// Also starts a trace, because a packet was certainly lost in this span.
     pub(super) fn on_loss(&mut self, now: Instant, span: Span) {
         self.on_suspicion(now, span);
 
@@ -47,13 +47,13 @@ impl Schedule {
         }
     }
 
-    /// The trace has found a drop.
+    /// Shortens the trace, because it has found a drop.
     pub(super) fn on_explained(&mut self, now: Instant) {
         self.last_explained = Some(now);
         self.trace_ends = self.trace_ends.map(|end| end.min(now + TRACE_TIME));
     }
 
-    /// Chooses among the spans of the host. A trace needs all of them, to know that a packet has passed.
+    /// Chooses which of the host's spans to observe. A trace needs all of them, to know that a packet has passed.
     pub(super) fn watch(&mut self, now: Instant, mut spans: Vec<Span>) -> Watch {
         self.counted_until.retain(|_, end| now < *end);
         self.trace_ends.take_if(|end| spans.is_empty() || *end + REUSE_TIME <= now);

@@ -1,4 +1,4 @@
-//! A part of a hook in which other tables can drop packets.
+//! A range of priorities at one hook in which other tables can drop packets, such as -1 to 1 around the chain INPUT of iptables.
 //!
 //! It is as narrow as possible, so that routing, IPVS and our own chains lie outside of it.
 
@@ -22,6 +22,7 @@ pub(crate) struct Span {
 }
 
 impl Span {
+    /// The span of one base chain. The kernel calls all NAT chains at a fixed priority, whatever their own priorities are.
     pub(super) fn around(hook: Hook) -> Span {
         let priority = match hook.point {
             _ if !hook.is_nat => hook.priority,
@@ -51,7 +52,8 @@ impl Span {
         self.before > CONNTRACK || !matches!(self.point, HookPoint::Prerouting | HookPoint::Output)
     }
 
-    /// The name of one of our chains. It has the priorities, because those of a chain cannot change.
+    /// The name of one of our chains for this span, such as `watch/input/-1_1/before`. The name contains the priorities, because the
+    /// priority of an existing chain cannot change.
     pub(super) fn chain(self, purpose: &str) -> String {
         format!("{WATCH}{}/{}_{}/{purpose}", hook_point(self.point), self.before, self.after)
     }

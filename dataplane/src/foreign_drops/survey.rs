@@ -15,7 +15,7 @@ use crate::nft::{Hook, HookPoint, Verdict};
 
 /// Further spans are not observed.
 const SPANS_MAX: usize = 32;
-/// The counters of one span and kind that are read in each step. More rules count as rules without counters.
+/// Upper limit for the counters of one span and kind that are read in each step. More rules are treated as rules without counters.
 const COUNTERS_MAX: usize = 100;
 
 /// The tables of iptables-legacy that are meant for filtering, with their priority and their hooks.
@@ -33,7 +33,7 @@ pub(super) enum DropKind {
     Other,
 }
 
-/// The rules and policies with one kind in a span. `None` if one of them has no counter.
+/// The rules and policies of one kind in a span, whose counters show its drops. `None` if one of them has no counter.
 pub(super) type CountedRules = Option<Vec<Place>>;
 
 /// The other tables at one moment.
@@ -137,6 +137,7 @@ impl Survey {
         }
     }
 
+    /// Notes which program a chain belongs to. For a base chain that can drop packets, it also adds a span.
     fn add_chain(&mut self, chain: &OtherChain, exits: &BTreeMap<&str, Exits>) {
         if chain.name == docker::MAIN_CHAIN {
             self.docker_tables.insert(chain.table.clone());
@@ -160,6 +161,7 @@ impl Survey {
         }
     }
 
+    /// Joins the spans that overlap.
     fn join_spans(&mut self) {
         self.spans.sort();
         self.spans.dedup_by(|(next, more), (kept, by_kind)| {
@@ -195,6 +197,7 @@ pub(super) fn legacy_spans() -> Vec<Span> {
     spans
 }
 
+/// The drops and the jumps of each chain of a table.
 fn exits<'a>(
     kernel: &OtherRules,
     table: &str,
@@ -221,7 +224,8 @@ fn exits<'a>(
     Ok(by_chain)
 }
 
-/// Each rule behind a jump that picks out clients is a ban. If another jump leads there too, the rule occurs with both kinds.
+/// The dropping rules to which a base chain leads. Each rule behind a jump that picks out clients is a ban. If another jump leads there
+/// too, the rule occurs with both kinds.
 fn reachable_drops(base: &str, exits: &BTreeMap<&str, Exits>) -> Vec<DroppingRule> {
     let mut drops = Vec::new();
     let mut seen = BTreeSet::new();

@@ -72,6 +72,8 @@ impl Tracer {
         paths.iter().filter_map(packet).collect()
     }
 
+    /// The fate of a packet for which no event shows a drop. iptables-legacy causes no events, so a packet that vanishes in its span
+    /// counts as dropped by it.
     fn fate_without_drop(&self, path: &Path) -> Option<Fate> {
         if path.has_left {
             // Such a packet arrives again, with another id.
@@ -103,7 +105,7 @@ impl Tracer {
     }
 }
 
-/// `None` if the rule was deleted meanwhile.
+/// Describes the rule or the policy that has dropped a packet. `None` if the rule was deleted meanwhile.
 fn dropped(place: &Place, jumps: &[Place], others: &OtherRules, survey: &Survey) -> Option<Fate> {
     let read = |place| others.rule(place).ok().flatten();
     let rule = if place.handle.is_some() { Some(read(place)?) } else { None };
@@ -121,7 +123,7 @@ fn dropped(place: &Place, jumps: &[Place], others: &OtherRules, survey: &Survey)
     Some(Fate::Dropped { by, is_ban })
 }
 
-/// The header before DNAT. `None` unless exactly one record fits.
+/// The header before DNAT, from the destinations that our rules have recorded. `None` unless exactly one record fits.
 fn original(flow: Flow, translations: &[Translation]) -> Option<Flow> {
     let mut fitting = translations
         .iter()

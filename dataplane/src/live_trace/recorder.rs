@@ -26,11 +26,13 @@ pub struct Recorder {
     /// Our table with its family.
     table: String,
     open: BTreeMap<u32, OpenPacket>,
-    /// The last header with the id of its packet. If a packet is traced already, the event of our start lacks it.
+    /// The last header in any event, with the id of its packet. The event of our chain `live/start` has no header if another program
+    /// has already started to trace the packet.
     last_header: Option<(u32, Flow)>,
     recording: Recording,
 }
 
+/// A traced packet whose last event has not arrived yet.
 struct OpenPacket {
     since: Instant,
     revision: u64,
@@ -39,7 +41,7 @@ struct OpenPacket {
     last: Flow,
     arriving: Option<u32>,
     leaving: Option<u32>,
-    /// Whether it has left through `lo`. It arrives there with another id.
+    /// Whether it has left through `lo`. It then arrives at this host again, with another id.
     is_looping: bool,
     steps: Steps,
 }
@@ -66,6 +68,7 @@ impl Recorder {
             self.open.clear();
             self.recording.incomplete = true;
         }
+
         let old = self.open.iter().filter(|(_, packet)| packet.since + OPEN_TIMEOUT < now);
         for id in old.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.finish(id, None);
@@ -85,6 +88,7 @@ impl Recorder {
             Some(ARRIVED) => self.continue_looping(event),
             _ => {}
         }
+
         // Other programs can trace packets, too.
         let Some(packet) = self.open.get_mut(&event.id) else { return };
         packet.last = event.flow.unwrap_or(packet.last);
@@ -103,11 +107,13 @@ impl Recorder {
             Some(_) => packet.steps.add_own(event, enforced, || self.socket.comment(event)),
             None => packet.steps.add_other(event, || self.socket.comment(event)),
         }
+
         if event.outcome == Outcome::Drop {
             self.finish(event.id, Some(Verdict::Deny));
         }
     }
 
+    /// Starts to record a packet. Its id can be that of an earlier packet, which has then ended.
     fn begin(&mut self, event: &TraceEvent, revision: u64) {
         self.finish(event.id, None);
         let Some((_, flow)) =
@@ -129,6 +135,7 @@ impl Recorder {
         self.open.insert(event.id, packet);
     }
 
+    /// Gives a packet that has left through `lo` the id with which it arrives again.
     fn continue_looping(&mut self, event: &TraceEvent) {
         let found = self.open.iter().find(|(_, packet)| packet.is_looping && Some(packet.last) == event.flow);
         if let Some(packet) = found.map(|(id, _)| *id).and_then(|id| self.open.remove(&id)) {
@@ -136,6 +143,7 @@ impl Recorder {
         }
     }
 
+    /// Adds a packet to the recording. `verdict` is `None` if the packet has ended outside of nftables.
     fn finish(&mut self, id: u32, verdict: Option<Verdict>) {
         let Some(open) = self.open.remove(&id) else { return };
         let mut packet = Packet {
@@ -150,6 +158,8 @@ impl Recorder {
             verdict,
             steps: open.steps.into_list(),
         };
+
+        // Equal packets share one entry, which counts them.
         for known in &mut self.recording.packets {
             packet.count = known.count;
             if packet == *known {
@@ -157,6 +167,7 @@ impl Recorder {
                 return;
             }
         }
+
         if self.recording.packets.len() < PACKETS_MAX {
             self.recording.packets.push(Packet { count: 1, ..packet });
         } else {

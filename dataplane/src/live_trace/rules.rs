@@ -45,6 +45,7 @@ pub fn add_rules(ruleset: &mut Ruleset, flows: &[Flow]) {
     let looped =
         rule(vec![Expr::Interface { side: Side::Source, name: LOOPBACK.to_owned() }, Expr::accept()]);
     let known = rule(vec![Expr::CtState(vec![CtState::Established]), Expr::goto(ESTABLISHED)]);
+
     let chains = [
         (ARRIVED, base(HookPoint::Prerouting, FIRST, vec![looped, switch.clone()])),
         ("live/output", base(HookPoint::Output, FIRST, vec![switch])),
@@ -56,10 +57,12 @@ pub fn add_rules(ruleset: &mut Ruleset, flows: &[Flow]) {
         (DELIVERED, base(HookPoint::Input, LAST, Vec::new())),
         (SENT, base(HookPoint::Postrouting, LAST, Vec::new())),
     ];
+
     ruleset.chains.extend(chains.map(|(name, chain)| (name.to_owned(), chain)));
     ruleset.sets.insert(SWITCH.to_owned(), Set::timed(SetKind::Families));
 }
 
+/// The rule that starts the trace for the packets of one flow.
 fn start_if(flow: &Flow) -> Vec<Expr> {
     let (op, family) = (Op::Eq, Family::of_address(flow.source.ip()));
     let mut exprs = vec![Expr::NfProto(family), Expr::L4Proto { op, protocol: flow.protocol }];
@@ -70,6 +73,7 @@ fn start_if(flow: &Flow) -> Vec<Expr> {
         }
     }
     exprs.extend(flow.icmp_type.map(|kind| Expr::IcmpType { family, op, types: vec![kind] }));
+
     // The state of the connection is not known yet, and a busy connection must not use up the rate.
     exprs.extend((flow.protocol == TCP).then_some(Expr::TcpSyn));
     exprs.push(Expr::goto(START));

@@ -15,17 +15,19 @@ use crate::nft::{Purpose, RuleLabel};
 use crate::policy::Structure;
 use crate::rule_renderer::{blocks, failsafe_chains, index, names, samples, trial_rules};
 
-/// Steps of one packet. Beyond it, policies without a match are omitted first.
+/// Upper limit for the steps of one packet. The policies without a match are omitted first.
 const STEPS_MAX: usize = 64;
 
-/// What the chains in the kernel stand for.
+/// What the chains in the kernel stand for, by their names.
 #[derive(Default)]
 pub struct Enforced {
     pub(super) revision: u64,
     endpoints: BTreeMap<String, Object>,
-    /// For the chains of policies and failsafe ports: the step of a packet that matches no rule there.
+    /// For the chain of each policy, limit and failsafe port: the step of a packet that enters it. The step gets an action if a rule
+    /// there matches.
     considered: BTreeMap<String, Step>,
-    /// The same for a rule in a part of a long list, by the prefix of its chain and the name of the policy in its label.
+    /// The same for policies whose rules are inlined into a part of a long list (`rule_renderer::policy_lists`). The key is the prefix
+    /// of the chain, followed by the policy in the label: `trial/gnp/web`.
     inlined: BTreeMap<String, Step>,
 }
 
@@ -42,6 +44,7 @@ impl Enforced {
         for stage in Stage::ALL {
             let chain = |key| (format!("{prefix}{}", names::endpoint(stage, key)), Object::from(key));
             self.endpoints.extend(structure.endpoints.keys().map(chain));
+
             let own = structure.endpoints.keys().filter(|_| stage == Stage::Input);
             let own = own.flat_map(|key| {
                 failsafe_chains::OWN_CHAINS.map(|purpose| names::of_endpoint(stage, key, purpose))
@@ -50,12 +53,14 @@ impl Enforced {
                 self.considered.insert(format!("{prefix}{chain}"), check(Check::Failsafe, ""));
             }
         }
+
         for rules in structure.rules() {
             let key = &*rules.key;
             let tier = (key.kind != Kind::Profile).then(|| rules.tier.clone());
             let step =
                 Step { tier, policy: Some(key.into()), trial: on_trial.contains(key), ..Step::default() };
             self.inlined.insert(format!("{prefix}{}", words::object(key)), step.clone());
+
             for direction in [PolicyType::Ingress, PolicyType::Egress] {
                 let limited = rules
                     .rules(direction)
@@ -100,12 +105,15 @@ impl Steps {
         if event.handle.is_none() || samples::denies(&event.chain) || samples::logs(&event.chain) {
             return;
         }
+
+        // The name of the chain says whether the packet has reached another stage or an endpoint.
         let chain = event.chain.trim_start_matches(trial_rules::PREFIX);
         if chain == blocks::CHAIN || Stage::ALL.iter().any(|stage| stage.info().name == chain) {
             (self.stage, self.endpoint) = (Some(chain.to_owned()), None);
         } else if let Some(endpoint) = enforced.endpoints.get(&event.chain) {
             self.endpoint = Some(endpoint.clone());
         }
+
         let considered = enforced.considered.get(index::owner(&event.chain));
         let action = match &event.outcome {
             Outcome::Enter(target) if samples::denies(target) => Action::Deny,

@@ -95,6 +95,7 @@ impl ActualRule {
         }
     }
 
+    /// Whether it is the same object in memory as `wanted`.
     fn shares(&self, wanted: &Rule) -> bool {
         matches!(self, ActualRule::Committed { rule, .. } if std::ptr::eq(&**rule, &**wanted))
     }
@@ -230,6 +231,7 @@ impl Actual {
         }
     }
 
+    /// Pairs each rule with its handle. A chain with another number of rules is skipped.
     fn rules_with(
         &mut self,
         handles: &BTreeMap<String, Vec<u64>>,
@@ -240,7 +242,7 @@ impl Actual {
         })
     }
 
-    /// A hash of each chain, from the hashes in the handles of its rules.
+    /// A hash of each chain. It combines the hashes of the rules, which are the upper 32 bits of their handles (`netlink::handles`).
     pub(crate) fn digests(&self) -> BTreeMap<String, u64> {
         let add = |digest: u64, rule: &ActualRule| {
             digest.wrapping_mul(31).wrapping_add(rule.handle().unwrap_or_default() >> 32)

@@ -151,7 +151,8 @@ impl NftCommand {
     }
 }
 
-/// nft reads the sets of all tables before it adds a rule, so no command avoids those of a newer version.
+/// The message for a crash of nft, with the tables that are its probable cause. nft reads the sets of all tables before it adds a rule,
+/// so no command can avoid a set that a newer nft has written.
 fn crash_reason() -> String {
     let mut tables =
         Netlink::open().and_then(|netlink| netlink.tables().tables_with_described_sets()).unwrap_or_default();

@@ -7,9 +7,9 @@ pub struct Feature {
     pub module: &'static str,
     /// What needs it. `None`: each ruleset.
     pub needed_by: Option<&'static str>,
-    /// The content of a chain that needs it.
+    /// A rule that needs the module. `feature_probe` asks the kernel whether it would accept this rule.
     pub(super) rule: &'static str,
-    /// How it appears in a transaction.
+    /// A text that occurs in each nft script that needs the module.
     pub(super) word: &'static str,
 }
 
@@ -88,7 +88,7 @@ pub(super) const FEATURES: [Feature; 11] = [
     REDIRECT,
 ];
 
-/// nft cannot try this one, because it cannot write the rule that replaces it.
+/// The queue for DNS responses. `netlink::queue_rule` tries it, because a kernel can offer it in a form that nft cannot write.
 pub(super) const QUEUE: Feature = Feature {
     module: "nft_queue",
     needed_by: Some("outgoing rules by name"),

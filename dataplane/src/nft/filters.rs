@@ -1,7 +1,10 @@
-//! Sets that only let a packet skip rules that cannot match it.
+//! The sets that let a packet skip the parts of a long list which cannot match it (`rule_renderer::index`).
 //!
-//! A member too many in such a filter changes no verdict, but a missing one does. So `plan` adds their members before all
-//! other changes, and removes them after all others. A union is a filter with the members of other sets.
+//! Such a set is a *filter*. For example, it has the ports of 40 policies, and a packet to another port skips them all. An unnecessary
+//! member changes no verdict, but a missing one does. So `plan` adds members to filters before all other changes, and removes them
+//! after all others.
+//!
+//! A *union* is a filter with the addresses of other sets, its *sources*: those of the selectors in these policies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +17,7 @@ use crate::nft::ruleset::{Element, Elements, Family, Ruleset, Set, SetKind};
 /// The beginning of the name of a filter. A listing of the table tells nothing else about the purpose of a set.
 pub(crate) const FILTER: &str = "keys_";
 
-/// The same for a union.
+/// The beginning of the name of a union.
 pub(crate) const UNION: &str = "keys_selected";
 
 /// The members of one union, and of all together. A union that would exceed them has all addresses instead.
@@ -25,8 +28,9 @@ pub(super) fn is_filter(set: &str) -> bool {
     without_prefix(set).starts_with(FILTER)
 }
 
-/// The sources of the unions that a change creates, deletes, copies or gives other sources. Such a union has only the old members of
-/// its sources, or only the new ones. So these must change at the same moment as the rules.
+/// The sets whose members must change at the same moment as the rules, because of their unions. That is the case if the change creates,
+/// deletes or copies such a union, or gives it other sources. The union then has only the old members of its sources, or only the new
+/// ones. The value is `None` if the sources of the unions in the kernel are not known.
 pub(super) struct SwitchedSources<'a>(Option<BTreeSet<&'a str>>);
 
 impl<'a> SwitchedSources<'a> {
@@ -45,7 +49,8 @@ impl<'a> SwitchedSources<'a> {
         SwitchedSources(are_known.then(|| sources.collect()))
     }
 
-    /// `kept` is the number of members that the set has before and after the change. With many, its unions have all addresses.
+    /// Whether `set` may be one of these. `kept` is the number of members that it has both before and after the change. A set that
+    /// keeps very many is never one of them, because its unions have all addresses anyway.
     pub(super) fn may_contain(&self, set: &str, kept: usize) -> bool {
         kept <= UNION_MEMBERS_MAX
             && self.0.as_ref().is_none_or(|sources| sources.contains(without_prefix(set)))
@@ -59,6 +64,7 @@ fn without_prefix(set: &str) -> &str {
 /// The last members of the unions of a table, so that only those with a changed source are calculated again.
 #[derive(Default)]
 pub(crate) struct UnionCache {
+    /// The sets that can be sources, as they were at the last call.
     sets: BTreeMap<String, Set>,
     unions: BTreeMap<String, Calculated>,
 }
@@ -67,7 +73,7 @@ struct Calculated {
     sources: Arc<BTreeSet<String>>,
     /// The sum of the sizes of the sources.
     size: usize,
-    /// `None` until the table has room for them.
+    /// `None` as long as the union has exceeded a limit, so that it has had all addresses.
     members: Option<Elements>,
 }
 
@@ -78,6 +84,7 @@ impl UnionCache {
         if ruleset.unions.is_empty() {
             return;
         }
+
         self.sets = ruleset
             .sets
             .iter()
@@ -86,10 +93,13 @@ impl UnionCache {
             .collect();
         let changed = self.sets.iter().filter(|(name, set)| earlier.sets.get(*name) != Some(set));
         let changed: BTreeSet<String> = changed.map(|(name, _)| name.clone()).collect();
+
         let mut room = ALL_MEMBERS_MAX;
         for (name, union) in &ruleset.unions {
             let sources =
                 || union.sources.iter().filter_map(|source| self.sets.get(source)).map(|set| &set.elements);
+
+            // The last result is still right if the sources are the same, and none of them has changed.
             let known = earlier
                 .unions
                 .remove(name)
@@ -98,6 +108,7 @@ impl UnionCache {
                 || (sources().map(Elements::len).sum(), None),
                 |known| (known.size, known.members),
             );
+
             let elements = if size <= UNION_MEMBERS_MAX.min(room) {
                 room -= size;
                 members
@@ -108,6 +119,7 @@ impl UnionCache {
             } else {
                 all_addresses(union.family)
             };
+
             ruleset.sets.insert(name.clone(), Set::new(SetKind::Nets(union.family), elements));
             self.unions
                 .insert(name.clone(), Calculated { sources: Arc::clone(&union.sources), size, members });

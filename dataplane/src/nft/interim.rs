@@ -11,15 +11,16 @@ use std::sync::Arc;
 
 use crate::nft::ruleset::{Chain, Expr, Interim, Rule, Ruleset, Set, SetKind};
 
-/// Rules and set members of a ruleset that takes 20 to 40 ms to load.
+/// A ruleset with more rules and set members than this needs an interim one. This number takes 20 to 40 ms to load.
 const LARGE: usize = 2_000;
-/// Rules of policies in the interim ruleset, which load in less than 30 ms.
+/// Upper limit for the rules of policies in the interim ruleset. They load in less than 30 ms.
 const RULES_MAX: usize = 1_000;
 /// A chain that does not fit keeps this number of rules, and leaves the room to the chains that they jump to.
 const BEGINNING_RULES: usize = 16;
-/// Members of a set that a policy may use in the interim ruleset.
+/// Upper limit for the members of a set that a policy uses in the interim ruleset.
 const SET_MAX: usize = 256;
-/// The same for the few sets of whole chains, such as those of blocks. The addresses of the cluster's members have no limit.
+/// The same for the few sets of chains with `Interim::Whole`, such as those of blocks. The addresses of the cluster's members have no
+/// limit.
 const WHOLE_SET_MAX: usize = 4_096;
 
 /// Whether loading `wanted` into an empty table takes long enough for an interim ruleset.
@@ -32,6 +33,8 @@ pub fn is_needed(wanted: &Ruleset) -> bool {
 /// The interim ruleset for `wanted`.
 pub fn interim_ruleset(wanted: &Ruleset) -> Ruleset {
     let mut interim = Ruleset::new(&wanted.table);
+
+    // The search is breadth-first from the base chains, so the chains that a packet meets first get the room.
     let mut waiting: VecDeque<&str> =
         wanted.chains.iter().filter(|(_, chain)| chain.hook.is_some()).map(|(name, _)| &name[..]).collect();
     let mut seen: BTreeSet<&str> = waiting.iter().copied().collect();
@@ -43,6 +46,7 @@ pub fn interim_ruleset(wanted: &Ruleset) -> Ruleset {
             interim.copy_sets(wanted, rule);
             waiting.extend(targets(wanted, rule).into_iter().filter(|target| seen.insert(target)));
         }
+
         let is_cut = matches!(chain.interim, Interim::Beginning | Interim::AtLeast(_))
             && kept.len() < chain.rules.len();
         let rules = kept.into_iter().cloned().chain(is_cut.then(drop_all)).collect();
@@ -51,12 +55,13 @@ pub fn interim_ruleset(wanted: &Ruleset) -> Ruleset {
     interim
 }
 
-/// The rules that the interim ruleset has of `chain`. `left` is the room for them.
+/// The rules of `chain` that the interim ruleset keeps. `left` is the rest of [`RULES_MAX`], which this function reduces.
 fn kept<'a>(wanted: &Ruleset, chain: &'a Chain, left: &mut usize) -> Vec<&'a Rule> {
     let small = |rule: &&Rule| {
         let mut sets = rule.exprs.iter().filter_map(Expr::set);
         sets.all(|name| wanted.sets.get(name).is_some_and(|set| fits(set, chain.interim)))
     };
+
     let free = match chain.interim {
         Interim::Empty => return Vec::new(),
         Interim::Last => return Vec::from_iter(chain.rules.last()),
@@ -64,6 +69,7 @@ fn kept<'a>(wanted: &Ruleset, chain: &'a Chain, left: &mut usize) -> Vec<&'a Rul
         Interim::AtLeast(rules) => rules,
         Interim::Beginning => 0,
     };
+
     let room = if chain.rules.len() > free + *left { BEGINNING_RULES.min(*left) } else { *left };
     let kept: Vec<&Rule> = chain.rules.iter().take(free + room).take_while(small).collect();
     *left -= kept.len().saturating_sub(free);
@@ -74,6 +80,7 @@ fn drop_all() -> Rule {
     Rule::new("policy is being restored", vec![Expr::Counter, Expr::drop()])
 }
 
+/// Whether a chain of this kind may use the set in the interim ruleset.
 fn fits(set: &Set, chain: Interim) -> bool {
     match (chain, set.kind) {
         (_, kind) if kind.is_interval() => false,
@@ -83,6 +90,7 @@ fn fits(set: &Set, chain: Interim) -> bool {
     }
 }
 
+/// The chains to which a rule can lead.
 fn targets<'a>(wanted: &'a Ruleset, rule: &'a Rule) -> Vec<&'a str> {
     let mut targets = Vec::new();
     for expr in &rule.exprs {

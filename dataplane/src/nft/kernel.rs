@@ -17,12 +17,14 @@ use crate::nft::{
     Feature, Generations, Nft, NftError, Rule, Set, feature_probe, fingerprint, listing, script,
 };
 
-/// Changes of this many members take some milliseconds and run on the async thread. Larger ones get their own thread.
+/// Upper limit for the members in a change that runs on the async thread, where it takes some milliseconds. A larger change gets its
+/// own thread.
 const INLINE_MEMBERS: usize = 1_000;
 /// A batch fails if another process commits between reading the generation and sending. After this many attempts, nft
 /// sends the batch, because it retries without limit.
 const STALE_ATTEMPTS: usize = 8;
-/// For the text of one table, nft reads all set members, and needs about 40 MB for this number.
+/// Upper limit for the members of a table that nft lists by its name. nft reads all members for that, and needs about 40 MB for this
+/// number.
 const LISTED_MEMBERS_MAX: usize = 25_000;
 
 /// The table in one network namespace.
@@ -31,7 +33,7 @@ pub struct Kernel {
     netlink: Option<Arc<Netlink>>,
     events: Option<Events>,
     table: String,
-    /// At least the number of members that this process or packets have put into the sets. `None` before the first listing.
+    /// An upper bound for the members that this process or packets have put into the sets. `None` before the first listing.
     members: Option<usize>,
 }
 
@@ -61,6 +63,7 @@ impl Kernel {
         }
     }
 
+    /// Commits a transaction that only changes members, by netlink. Returns the new generation.
     async fn change_members(
         &self,
         netlink: &Arc<Netlink>,
@@ -83,20 +86,16 @@ impl Kernel {
         Err(NetlinkError::Stale)
     }
 
-    /// Netlink, if the table may have too many members for nft.
-    async fn netlink_for_members(&self) -> Option<Arc<Netlink>> {
-        let netlink = self.netlink.clone()?;
-        let is_large = match self.members {
-            Some(members) => members > LISTED_MEMBERS_MAX,
-            None => {
-                let (netlink, table) = (netlink.clone(), self.table.clone());
-                on_thread(move || netlink.may_have_more_members(&table, LISTED_MEMBERS_MAX))
-                    .await
-                    .ok()?
-                    .ok()?
-            }
-        };
-        is_large.then_some(netlink)
+    /// Whether the table may have more than [`LISTED_MEMBERS_MAX`] members. The result is false if netlink cannot tell.
+    async fn may_be_large(&self) -> bool {
+        let Some(netlink) = self.netlink.clone() else { return false };
+        if let Some(members) = self.members {
+            return members > LISTED_MEMBERS_MAX;
+        }
+
+        let table = self.table.clone();
+        let result = on_thread(move || netlink.may_have_more_members(&table, LISTED_MEMBERS_MAX)).await;
+        matches!(result, Ok(Ok(true)))
     }
 
     async fn list_by_netlink(&self, netlink: Arc<Netlink>) -> Result<Actual, NftError> {
@@ -125,7 +124,7 @@ impl Kernel {
         Ok(actual)
     }
 
-    /// nft is asked if netlink fails, as it does if another process deletes a set during the listing.
+    /// Lists the table by netlink, or else with nft. Netlink fails, for example, if another process deletes a set during the listing.
     async fn list_table(&self) -> Result<Actual, NftError> {
         if let Some(netlink) = &self.netlink {
             match self.list_by_netlink(netlink.clone()).await {
@@ -143,6 +142,7 @@ impl Kernel {
         Ok(Generations { before, after: self.generation()? })
     }
 
+    /// Adds the rule that queues DNS responses, which only netlink can write (`netlink::queue_rule`).
     fn add_hold(&mut self, chain: &str, rule: &Rule) -> Result<Generations, NftError> {
         let netlink =
             self.netlink.clone().ok_or_else(|| NftError::Refused("a queue needs netlink".to_owned()))?;
@@ -158,7 +158,8 @@ impl Kernel {
         }
     }
 
-    /// The kernel has the same error for a missing module as for a chain that another process has deleted.
+    /// Replaces the error by the name of a missing kernel module, if the transaction needs one. The kernel reports the same error for a
+    /// missing module as for a chain that another process has deleted.
     async fn with_missing_feature(
         &self,
         result: Result<(), NftError>,
@@ -171,7 +172,7 @@ impl Kernel {
     }
 }
 
-/// Other blocking work of the process cannot delay this thread.
+/// Runs blocking work on a new thread, which other blocking work of the process cannot delay.
 async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> std::io::Result<T> {
     let (done, result) = oneshot::channel();
     std::thread::spawn(move || drop(done.send(work())));
@@ -198,6 +199,7 @@ fn send(
     netlink.change(table, &changes, generation)
 }
 
+/// The number of members that a transaction adds or removes.
 fn members(transaction: &[Operation]) -> usize {
     let members = |operation: &Operation| match operation {
         Operation::ChangeSet { delta, .. } => delta.added.len() + delta.removed.len(),
@@ -228,7 +230,7 @@ impl Nft for Kernel {
     }
 
     async fn text(&mut self) -> Result<Option<String>, NftError> {
-        if self.netlink_for_members().await.is_some() {
+        if self.may_be_large().await {
             return Ok(block(&self.command.list_all_terse().await?, &self.table).map(str::to_owned));
         }
         self.command.list_terse(&self.table).await
@@ -238,11 +240,13 @@ impl Nft for Kernel {
         self.members = self.members.map(|known| known.saturating_add(members(transaction)));
         // The transactions that fill a large set cause more events than the buffer holds, and lost events cause an audit.
         self.events.iter_mut().for_each(Events::empty_buffer);
+
         if let [only @ Operation::AddRule { chain, rule }] = transaction
             && only.adds_hold()
         {
             return self.add_hold(chain, rule);
         }
+
         let Some(netlink) = self.netlink.clone().filter(|_| changes_only_members(transaction)) else {
             return self.run_nft(transaction).await;
         };

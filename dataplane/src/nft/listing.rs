@@ -44,7 +44,8 @@ struct Listing {
     nftables: Vec<BTreeMap<String, Object>>,
 }
 
-/// Members and expressions are most of a listing. As `Value`s they would need twenty times the memory of their text.
+/// One object of the listing. Members and expressions are most of a listing, and as `Value`s they would need twenty times the memory of
+/// their text. So members have a compact type, and expressions are skipped.
 #[derive(Deserialize)]
 struct Object {
     #[serde(default)]

@@ -8,11 +8,11 @@
 //! 2. *Switch*, in one transaction: rewrite changed chains, change the verdict maps, activate new base chains.
 //! 3. *Clean up*: remove members, and delete unused chains, maps and sets.
 //!
-//! The first two are one transaction if they are small, with no new interval set and no map element that points to a new chain.
+//! The first two steps are one transaction if they are small, with no new interval set and no map element that points to a new chain.
 //! Such an element is dangerous, because a packet reads rules as of its entry into the base chain, but maps as they
 //! are now. It can reach a chain that has no rules yet for this packet (measured: 1 packet in 6 million).
 //!
-//! If a rule and the members of its set change together, both orders are wrong. Then all rules with this set first use a
+//! If a rule and the members of its set change together, neither can change first. Then all rules with this set first use a
 //! temporary copy with the new members, and return to the set after that has changed. An unchanged chain that is
 //! reached for the first time can meet members that are removed a moment later.
 //!
@@ -67,6 +67,7 @@ pub fn plan(actual: &Actual, wanted: &Ruleset, mode: LoadMode) -> Vec<Transactio
     steps(changes, actual, wanted)
 }
 
+/// Loads the interim ruleset in one transaction, after the operation `before`, and then changes it to the wanted one.
 fn interim_first(wanted: &Ruleset, before: Option<Operation>) -> Vec<Transaction> {
     let interim = interim_ruleset(wanted);
     let load_interim = plan(&Actual::default(), &interim, LoadMode::Direct).into_iter().flatten();
@@ -74,9 +75,12 @@ fn interim_first(wanted: &Ruleset, before: Option<Operation>) -> Vec<Transaction
     [before.into_iter().chain(load_interim).collect()].into_iter().chain(load_wanted).collect()
 }
 
+/// Orders the changes into the steps that the header describes.
 fn steps<'a>(mut changes: Changes<'a>, actual: &Actual, wanted: &'a Ruleset) -> Vec<Transaction> {
     let copied = copied_sets(&changes, actual, wanted);
-    // Otherwise a packet could meet the old members of a set in one chain, and the new ones in the next.
+
+    // All chains with a copied set switch to the copy together. Otherwise a packet could meet the old members of the set in one
+    // chain, and the new ones in the next.
     for (name, chain) in wanted.chains.iter().filter(|(_, chain)| !copied.is_empty() && uses(chain, &copied))
     {
         if !changes.new_chains.contains_key(name.as_str()) {
@@ -84,19 +88,25 @@ fn steps<'a>(mut changes: Changes<'a>, actual: &Actual, wanted: &'a Ruleset) -> 
         }
     }
     let changes = &changes;
+
+    // Each of three groups of sets changes its members at other moments.
     let (copied_sets, other_sets): (_, Vec<_>) =
         changes.changed_sets.iter().partition(|(name, _)| copied.contains(*name));
     let (filters, other_sets) = other_sets.into_iter().partition(|(name, _)| is_filter(name));
     let [wider_filters, narrower_filters] = additions_and_removals(filters);
     let [additions_first, removals_last] = additions_and_removals(other_sets);
+
+    // The temporary copies are created in the same way as new sets.
     let copies = copied.iter().filter_map(|name| Some((temporary_name(name), wanted.sets.get(*name)?)));
     let new_sets = changes.new_sets.iter().map(|(name, set)| ((*name).to_owned(), *set)).chain(copies);
     let (large, small): (Vec<_>, Vec<_>) = new_sets.partition(|(_, set)| set.elements.len() > LARGE_MEMBERS);
+
     let (prepare, switch) = (prepare(changes, small, &copied), switch(changes, &copied));
     let separate = prepare.len() > PREPARED_OPERATIONS_MAX
         || reaches_new_chain(changes)
         || changes.new_sets.values().any(|set| set.kind.is_interval())
         || copied.iter().any(|name| wanted.sets.get(*name).is_some_and(|set| set.kind.is_interval()));
+
     let refill =
         |(name, set): (&&str, &&Set)| Operation::RefillSet { name: (*name).to_owned(), set: (*set).clone() };
     let mut plan = vec![changes.refilled_sets.iter().map(refill).collect()];
@@ -108,6 +118,7 @@ fn steps<'a>(mut changes: Changes<'a>, actual: &Actual, wanted: &'a Ruleset) -> 
     } else {
         plan.push([prepare, switch].concat());
     }
+
     plan.extend(additions_and_removals(copied_sets));
     plan.extend([
         return_to_sets(changes, &copied),
@@ -153,17 +164,19 @@ fn reaches_new_chain(changes: &Changes<'_>) -> bool {
     !changes.table_missing && targets.any(|chain| changes.new_chains.contains_key(chain))
 }
 
-/// The changed sets that rules must not use while their members change.
+/// The changed sets that need a temporary copy, because rules must not use them while their members change.
 fn copied_sets<'a>(changes: &Changes<'a>, actual: &Actual, wanted: &Ruleset) -> BTreeSet<&'a str> {
     let (filters, others): (Vec<_>, Vec<_>) =
         changes.changed_sets.iter().partition(|(name, _)| is_filter(name));
-    // While a network replaces an overlapping one, a packet can miss both.
+
+    // A filter needs a copy only if a network replaces an overlapping one, because a packet can miss both at that moment.
     let overlaps = |delta| {
         let [first, last] = split(delta);
         !first.removed.is_empty() || !last.added.is_empty()
     };
     let mut copied: BTreeSet<&str> =
         filters.into_iter().filter(|(_, (_, delta))| overlaps(delta)).map(|(name, _)| *name).collect();
+
     if !others.is_empty() {
         let sources = SwitchedSources::new(actual, wanted, &copied);
         for (name, (_, delta)) in others {

@@ -208,7 +208,7 @@ pub struct Chain {
     pub hook: Option<Hook>,
     /// Its rules in order. Clones share them.
     pub rules: Arc<Vec<Rule>>,
-    /// What it has while a large table is loaded.
+    /// What the interim ruleset keeps of this chain, while a large table is loaded.
     pub interim: Interim,
 }
 
@@ -218,9 +218,10 @@ pub enum Interim {
     /// Its first rules, if there is room. A drop replaces the others.
     #[default]
     Beginning,
-    /// The same, but this number of rules needs no room. A large set still ends them.
+    /// The same, but this number of rules does not count against the limit. A rule with a large set still ends them.
     AtLeast(usize),
-    /// All rules without a large set. A drop would close failsafe ports, or interfaces without an endpoint.
+    /// All its rules, except those with a large set. No drop is added, because it would close failsafe ports, or interfaces without an
+    /// endpoint.
     Whole,
     /// Only its last rule.
     Last,

@@ -15,7 +15,7 @@ use crate::nft::script;
 /// Stands for content that cannot be read.
 const UNREADABLE: &str = "?";
 
-/// Kind and name of each object, and its content.
+/// The content of each object by its kind and name, such as `chain input`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TableSummary(BTreeMap<String, Content>);
 
@@ -64,7 +64,8 @@ impl TableSummary {
         summary
     }
 
-    /// Applies an appended command. A `flush` needs nothing, because the whole object or its deletion follows.
+    /// Applies a command that was appended to the script. A `flush` is ignored, because the new content of the object or its deletion
+    /// always follows.
     fn apply(&mut self, command: &str) {
         let words: Vec<&str> = command.splitn(6, ' ').collect();
         match words[..] {

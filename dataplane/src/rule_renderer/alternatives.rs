@@ -1,7 +1,8 @@
 //! Renders a rule with lists of alternatives, such as interfaces or port ranges, so that its cost is the sum of their lengths.
 //!
-//! Short lists get a kernel rule for each combination. Otherwise each list gets a chain, which all rules with this list share. The
-//! chain clears the bit of `shared_lookups` unless an alternative matches:
+//! Short lists get a kernel rule for each combination: two interfaces and three port ranges become six rules. Otherwise each list gets
+//! a chain, which all rules with this list share. As in `shared_lookups`, the Pass bit carries the result: the chain clears it unless
+//! an alternative matches.
 //!
 //! ```text
 //!  tcp dport 80                   set the bit, jump any/…  ──►  iifname "eth0"   return
@@ -26,13 +27,15 @@ const EXCLUSIONS_PER_RULE_MAX: usize = 8;
 pub(super) struct Conditions {
     /// In each list, one alternative must match. An empty list is no condition.
     pub(super) interfaces: Vec<Vec<Expr>>,
-    /// Cheap matches, such as those of the family and the protocol.
+    /// The matches that come first in each kernel rule because they are cheap, such as those of the family and the protocol.
     pub(super) head: Vec<Expr>,
+    /// The matches for `notPorts`. A packet must meet each of them.
     pub(super) excluded_ports: Vec<Expr>,
     /// Lists like those of `interfaces`.
     pub(super) ports: Vec<Vec<Expr>>,
-    /// The other matches.
+    /// The remaining matches, which come last.
     pub(super) tail: Vec<Expr>,
+    /// The conditions on an address that need several sets.
     pub(super) lookups: Vec<SetLookup>,
 }
 
@@ -41,7 +44,9 @@ impl Conditions {
     pub(super) fn rules(mut self, table: &mut Table<'_>, label: &RuleLabel, action: &[Expr]) -> Vec<Rule> {
         let checks = self.move_long_lists(table);
 
-        // The members of a set can change between two rules, so a guard with a named port or a timer could leave the bit set.
+        // The head also becomes the guard, which each rule that changes the Pass bit repeats. It must have the same result in all of
+        // these rules, or the bit could stay set. The members of a set can change between two rules, so the guard uses no set, as a
+        // named port or a timer would.
         for excluded in self.excluded_ports {
             let matches = if excluded.set().is_some() { &mut self.tail } else { &mut self.head };
             matches.push(excluded);

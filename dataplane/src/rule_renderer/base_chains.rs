@@ -6,7 +6,7 @@
 //! bit of the packet mark, which the next stage clears. The stages of workloads do not read it.
 //!
 //! Destination NAT can change the outgoing interface after `output`. So `output` marks and accepts such a packet, and
-//! `output-translated` filters it. Forwarded packets with a changed destination also pass there; they have neither the
+//! `output-translated` filters it. Forwarded packets with a changed destination also reach that stage; they have neither the
 //! mark nor a source address of this host. One of the two is enough to filter a packet: another program may have
 //! overwritten the mark, and a local process may send from a foreign address.
 
@@ -36,7 +36,10 @@ pub(crate) fn render(table: &mut Table<'_>) {
         if !is_needed(table, stage) {
             continue;
         }
-        let chains = stage_with_chains(table, stage);
+
+        // Some stages use the endpoint chains of another stage.
+        let chains_of = stage_with_chains(table, stage);
+
         let mut rules = accept_ipv6(table);
         if stage == Stage::Input {
             rules.extend(cluster_access::rules(table));
@@ -45,16 +48,17 @@ pub(crate) fn render(table: &mut Table<'_>) {
         rules.extend(before_dispatch(table, stage));
         rules.extend(accept_established(table, stage));
         rules.extend(defer_translated(table, stage));
+
         let has_map = has_map(table, stage);
-        rules.extend(has_map.then(|| dispatch(if stage == Stage::Published { stage } else { chains })));
+        rules.extend(has_map.then(|| dispatch(if stage == Stage::Published { stage } else { chains_of })));
         rules.extend(unknown_workloads(table, stage));
-        rules.extend(any_interface(table, stage, chains));
+        rules.extend(any_interface(table, stage, chains_of));
         add_base_chain(table, stage, rules);
 
-        if has_map && (chains == stage || stage == Stage::Published) {
+        if has_map && (chains_of == stage || stage == Stage::Published) {
             table.ruleset.maps.insert(names::dispatch(stage), endpoints(table, stage));
         }
-        if chains == stage {
+        if chains_of == stage {
             endpoint_chains::render(table, stage);
         }
     }
@@ -70,6 +74,7 @@ fn add_base_chain(table: &mut Table<'_>, stage: Stage, mut rules: Vec<Rule>) {
     table.add_chain(stage.info().name, Chain::base(hook(table, stage), rules));
 }
 
+/// The hook and the priority of the base chain of a stage.
 pub(super) fn hook(table: &Table<'_>, stage: Stage) -> Hook {
     let info = stage.info();
     let priority = if table.structure.settings.append { info.priority + APPEND } else { info.priority };
@@ -95,8 +100,8 @@ fn has_map(table: &Table<'_>, stage: Stage) -> bool {
     stage.info().endpoint == EndpointKind::Host || table.stages.contains(&stage)
 }
 
-/// Most packets belong to established connections, which the chain of each HostEndpoint accepts. This rule spares them the way
-/// there. The packets of workloads need the check of their source first.
+/// Accepts the packets of established connections in the base chain. The chain of each HostEndpoint would accept them too, so this only
+/// shortens the path of most packets. Stages of workloads have no such rule, because they must check the source first.
 fn accept_established(table: &Table<'_>, stage: Stage) -> Option<Rule> {
     let info = stage.info();
     if info.endpoint != EndpointKind::Host
@@ -128,7 +133,7 @@ pub(super) fn accept_ipv6(table: &Table<'_>) -> Vec<Rule> {
     if table.structure.settings.ipv6 { Vec::new() } else { vec![rule] }
 }
 
-/// What happens to a packet before it goes to an endpoint.
+/// The rules that read or clear the marks of earlier stages, before a packet goes to its endpoint.
 fn before_dispatch(table: &Table<'_>, stage: Stage) -> Vec<Rule> {
     let bit = table.structure.settings.marks.accepted;
     let clear = Expr::clear_mark(bit);
@@ -168,10 +173,12 @@ fn accepted_earlier(table: &Table<'_>, stage: Stage) -> Vec<Rule> {
         let endpoint = table.structure.endpoints.get(key);
         endpoint.is_some_and(|endpoint| endpoint.denied.contains(&stage.info().policies))
     };
+
     // The endpoint `*` has all interfaces that are not listed.
     let are_others_closed = table.structure.any_interface.as_ref().is_some_and(is_closed);
     let listed = table.structure.interfaces.iter().filter(|(_, key)| key.kind == Kind::HostEndpoint);
     let exceptions = listed.filter(|(_, key)| is_closed(key) != are_others_closed);
+
     let rule = |interface: Option<&String>, is_closed: bool| {
         let interface = interface.map(|name| Expr::Interface { side: side(stage), name: name.clone() });
         let (label, exprs) = match is_closed {
@@ -264,6 +271,7 @@ fn cluster_connections(table: &Table<'_>, interface: &Expr) -> Vec<Rule> {
             Expr::Port { side: Side::Destination, op: Op::Eq, ports },
         ]
     };
+
     let accept = |exprs: Vec<Expr>| {
         let exprs = std::iter::once(interface.clone()).chain(exprs).chain([Expr::accept()]);
         Rule::new("connections of the cluster", exprs.collect())
@@ -271,8 +279,8 @@ fn cluster_connections(table: &Table<'_>, interface: &Expr) -> Vec<Rule> {
     std::iter::once(known).chain(ports.iter().map(port)).map(accept).collect()
 }
 
-/// Goes to the `*` endpoint, if there is one and it applies to the interface. `chains` is the stage of its chain.
-fn any_interface(table: &mut Table<'_>, stage: Stage, chains: Stage) -> Vec<Rule> {
+/// Goes to the `*` endpoint, if there is one and it applies to the interface. `chains_of` is the stage whose chain it uses.
+fn any_interface(table: &mut Table<'_>, stage: Stage, chains_of: Stage) -> Vec<Rule> {
     let info = stage.info();
     let any = table.structure.any_interface.as_ref();
     let applies = info.any_interface != AnyInterface::Nowhere;
@@ -285,10 +293,11 @@ fn any_interface(table: &mut Table<'_>, stage: Stage, chains: Stage) -> Vec<Rule
         let accept = |interface| Rule::new(Purpose::WorkloadInterface, vec![interface, Expr::accept()]);
         rules.extend(workload_interfaces(table, stage).into_iter().map(accept));
     }
+
     rules.extend(protected_host::before_endpoint(table, stage));
     let mut exprs =
         if stage == Stage::Published { protected_host::to_own_address(table).into() } else { Vec::new() };
-    exprs.push(Expr::goto(names::endpoint(chains, any)));
+    exprs.push(Expr::goto(names::endpoint(chains_of, any)));
 
     let purpose = "all other interfaces".into();
     rules.push(Rule::new(RuleLabel::Endpoint { endpoint: any.clone(), direction: None, purpose }, exprs));

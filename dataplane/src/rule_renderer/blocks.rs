@@ -1,8 +1,8 @@
 //! The base chain that drops the packets of blocked addresses. It needs no endpoint, and comes before the rule for known
 //! connections and before the failsafe ports.
 //!
-//! Replies pass, so a list of networks does not keep this host from connecting to them. So does what the host needs to stay in its
-//! network and in its cluster.
+//! Replies pass, so this host can still connect to a blocked network. The packets that the host needs to stay in its
+//! network and in its cluster pass too.
 
 use appliance_resources::packet::LOOPBACK;
 use appliance_resources::packet::stage::Stage;
@@ -15,9 +15,9 @@ use crate::rule_renderer::{Table, failsafe_chains, names};
 
 /// The name of the base chain.
 pub(crate) const CHAIN: &str = "blocks";
-/// For the addresses that were blocked for some time.
+/// The chain that checks whether a block with an end still applies.
 const TIMED: &str = "blocks/timed";
-/// For the addresses that are blocked now.
+/// The chain for the packets of an address whose block applies. It has the exceptions, and then drops.
 const BLOCKED: &str = "blocks/blocked";
 
 /// Adds the chains if there are blocks.
@@ -26,26 +26,30 @@ pub(super) fn render(table: &mut Table<'_>) {
     if structure.blocks.is_empty() {
         return;
     }
-    let (mut base, mut timed) = (accept_ipv6(table), Vec::new());
+
+    let mut base = accept_ipv6(table);
+    let mut timed = Vec::new();
     for (id, blocked) in &structure.blocks {
         let Some(kinds) = structure.sets.get(id) else { continue };
-        let (rules, before, verdict) = match blocked {
+        let (rules, time_limit, verdict) = match blocked {
             Blocked::Always => (&mut base, None, Expr::goto(BLOCKED)),
             Blocked::Timed => (&mut base, None, Expr::jump(TIMED)),
             Blocked::Until(end) => {
                 (&mut timed, Some(End::decode(table, *end).not_reached()), Expr::goto(BLOCKED))
             }
         };
+
         for family in Family::ALL {
             let set = names::ip_set(id, *kinds.get(family));
             let source =
                 [Expr::NfProto(family), Expr::AddressSet { side: Side::Source, op: Op::Eq, family, set }];
             rules.push(Rule::new(
                 "blocked addresses",
-                source.into_iter().chain(before.clone()).chain([verdict.clone()]).collect(),
+                source.into_iter().chain(time_limit.clone()).chain([verdict.clone()]).collect(),
             ));
         }
     }
+
     let loopback = Expr::Interface { side: Side::Source, name: LOOPBACK.to_owned() };
     let mut blocked = vec![
         Rule::new("this host", vec![loopback, Expr::accept()]),
@@ -57,6 +61,7 @@ pub(super) fn render(table: &mut Table<'_>) {
     if !timed.is_empty() {
         table.add_chain(TIMED, Chain::new(timed).with_interim(Interim::Whole));
     }
+
     let mut hook = hook(table, Stage::PreDnat);
     hook.priority -= 1;
     table.add_chain(CHAIN, Chain::base(hook, base));

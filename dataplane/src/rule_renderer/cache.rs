@@ -1,7 +1,9 @@
 //! Keeps the rendered policies, sections of long lists and chains of endpoints, so that a change renders only those that it touches.
 //!
-//! A parsed policy never changes, so its address identifies it. The rules of a piece are shared with the table, so the
-//! comparison with the kernel finds them equal by their addresses.
+//! A *piece* is one entry of the cache: the chain of a policy, such as `gnp/web/ingress`, or a section of a long list, together with
+//! the sets and further chains that it needs. A piece is reused if it has the same policies as before. A parsed policy never changes,
+//! so its address identifies it. The rules of a piece are shared with the table, so the comparison with the kernel finds them equal
+//! by their addresses too.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem::{replace, take};
@@ -22,8 +24,9 @@ use crate::rule_renderer::{RenderOptions, Table, names};
 #[derive(Default)]
 pub struct Cache {
     rendered_from: Option<(Arc<Structure>, RenderOptions)>,
-    /// Those that the table under construction has not used yet.
+    /// The pieces of the last table that the table under construction has not used yet.
     earlier: BTreeMap<PieceId, Piece>,
+    /// The pieces of the table under construction.
     current: BTreeMap<PieceId, Piece>,
     /// The chains of endpoints by name, with the drafts that they were made from.
     endpoints: HashMap<String, (Vec<Draft>, Chain)>,
@@ -34,7 +37,8 @@ pub struct Cache {
     pub(super) unions: UnionCache,
 }
 
-/// Rules for the chain of an endpoint. A draft is much cheaper than a rule, which needs its label and its number for samples.
+/// The input for some rules in the chain of an endpoint. Comparing drafts is much cheaper than building rules, each of which needs its
+/// label and the hash of that label for samples.
 #[derive(PartialEq)]
 pub(super) enum Draft {
     /// A built-in rule of the endpoint, with its expressions.
@@ -43,7 +47,7 @@ pub(super) enum Draft {
     Rendered(Vec<Rule>),
 }
 
-/// What decides about the rules of a piece, besides its policies.
+/// The key of a piece. It has everything that its rules depend on, apart from its policies and the settings.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum PieceId {
     /// The chain of a policy or profile. Its name has the direction and the action for denied packets.
@@ -64,13 +68,15 @@ struct Piece {
 }
 
 impl Cache {
-    /// Forgets the pieces whose policies would now become other rules.
+    /// Begins a new table. Forgets the pieces that the new settings, options or names of sets make invalid.
     pub(super) fn begin(&mut self, structure: &Arc<Structure>, options: &RenderOptions) {
         let pieces = take(&mut self.current);
         let Some((last, last_options)) = self.rendered_from.replace((Arc::clone(structure), options.clone()))
         else {
             return;
         };
+
+        // Any piece can depend on the settings and on these options.
         if (&last.settings, last_options.samples, last_options.parts, &last_options.timers)
             != (&structure.settings, options.samples, options.parts, &options.timers)
             || last_options.ipvs.services.is_empty() != options.ipvs.services.is_empty()
@@ -78,15 +84,19 @@ impl Cache {
             self.endpoints.clear();
             return;
         }
+
+        // Otherwise a piece becomes invalid only through the IP sets that it uses.
         self.earlier = pieces;
         if (&last.sets, &last.shared, &last.link_local)
             == (&structure.sets, &structure.shared, &structure.link_local)
         {
             return;
         }
+
         self.set_names.retain(|(id, _), _| structure.sets.contains_key(id));
-        // The name of a kernel set depends on its kind, and a selector also has the names of its shared sets, and
-        // link-local addresses in its rules.
+
+        // The rules for a selector contain the name of its kernel set, which depends on the kind of that set. They also
+        // contain the names of its shared sets, and its link-local addresses.
         let has_other_names = |id: &&SetId| {
             let shared = last.shared.get(*id);
             let mut sets =
@@ -95,6 +105,7 @@ impl Cache {
                 || last.link_local.get(*id) != structure.link_local.get(*id)
                 || sets.any(|set| last.sets.get(set) != structure.sets.get(set))
         };
+
         let renamed: BTreeSet<_> =
             last.sets.keys().filter(|id| structure.sets.contains_key(*id)).filter(has_other_names).collect();
         if !renamed.is_empty() {
@@ -131,6 +142,7 @@ impl Table<'_> {
             self.ruleset.chains.insert(name, chain.clone().with_interim(interim));
             return;
         }
+
         let rules = drafts.iter().flat_map(|draft| match draft {
             Draft::Own(purpose, exprs) => vec![Rule::new(label(purpose.clone()), exprs.clone())],
             Draft::Rendered(rules) => rules.clone(),
@@ -140,7 +152,8 @@ impl Table<'_> {
         self.cache.endpoints.insert(name, (drafts, chain));
     }
 
-    /// The result of `render`, which may depend only on `id`, `policies`, the settings and the IP sets of these policies.
+    /// Adds a piece to the table and returns its rules. It calls `render` only if the cache lacks the piece, so `render` may depend
+    /// only on `id`, `policies`, the settings and the IP sets of these policies.
     pub(super) fn cached(
         &mut self,
         id: PieceId,
@@ -155,6 +168,8 @@ impl Table<'_> {
             .remove(&id)
             .filter(|piece| is_same(piece) && self.spent.has_room_for(piece.spent));
         let mut piece = known.unwrap_or_else(|| self.piece(policies, render));
+
+        // A part that another piece has added already must not count twice.
         let shared = piece.chains.iter().map(|(name, _)| name.as_str());
         self.spent =
             self.spent + piece.spent.without(shared.filter(|name| self.ruleset.chains.contains_key(*name)));
@@ -162,16 +177,20 @@ impl Table<'_> {
         add_or_share(&mut self.ruleset.sets, &mut piece.sets);
         self.ruleset.unions.extend(piece.unions.iter().cloned());
         self.used.extend(piece.used.iter().cloned());
+
         let rules = piece.rules.clone();
         self.cache.current.insert(id, piece);
         rules
     }
 
-    /// Leaves the table as it is.
+    /// Calls `render` with an empty table, and moves everything that it adds into a piece. The table is unchanged afterwards.
     fn piece(&mut self, policies: &[Arc<Rules>], render: impl FnOnce(&mut Self) -> Vec<Rule>) -> Piece {
-        let (chains, sets, used, spent) =
-            (take(&mut self.ruleset.chains), take(&mut self.ruleset.sets), take(&mut self.used), self.spent);
+        let chains = take(&mut self.ruleset.chains);
+        let sets = take(&mut self.ruleset.sets);
         let unions = take(&mut self.ruleset.unions);
+        let used = take(&mut self.used);
+        let spent = self.spent;
+
         Piece {
             policies: policies.to_vec(),
             rules: render(self),
@@ -184,7 +203,8 @@ impl Table<'_> {
     }
 }
 
-/// Objects with one name are equal. If the table has one already, the piece frees its own copy.
+/// Adds the chains or sets of a piece to the table. Objects with the same name are equal, so if the table has one already, the piece
+/// shares that one and frees its own copy.
 fn add_or_share<T: Clone + PartialEq>(table: &mut BTreeMap<String, T>, piece: &mut [(String, T)]) {
     for (name, own) in piece {
         let first = table.entry(name.clone()).or_insert_with(|| own.clone());

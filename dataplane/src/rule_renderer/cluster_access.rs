@@ -20,11 +20,13 @@ pub(super) fn rules(table: &mut Table<'_>) -> Vec<Rule> {
     else {
         return Vec::new();
     };
+
     let ports = open.inbound.iter().map(|port| PortRange { min: *port, max: *port }).collect();
     let to_ports = [
         Expr::L4Proto { op: Op::Eq, protocol: TCP },
         Expr::Port { side: Side::Destination, op: Op::Eq, ports },
     ];
+
     let loopback = Expr::Interface { side: Side::Source, name: "lo".to_owned() };
     let mut rules =
         vec![Rule::new("cluster access: this host", vec![loopback, Expr::Verdict(Verdict::Return)])];
@@ -33,15 +35,18 @@ pub(super) fn rules(table: &mut Table<'_>) -> Vec<Rule> {
         if nets.iter().any(|net| net.prefix_len() == 0) {
             continue;
         }
+
         let members =
             open.sources.iter().map(|address| IpNet::from(*address)).filter(|net| Family::of(net) == family);
         table.add_set(set, Set::new(SetKind::Addresses(family), members.map(Element::Net).collect()));
+
         let mut exprs = vec![Expr::NfProto(family)];
         exprs.extend(other_sources(table, family, &nets));
         exprs.push(Expr::AddressSet { side: Side::Source, op: Op::NotEq, family, set: set.to_owned() });
         exprs.extend([Expr::Counter, Expr::drop()]);
         rules.push(Rule::new("cluster access: other networks", exprs));
     }
+
     table.add_chain(CHAIN, Chain::new(rules).with_interim(Interim::Whole));
     vec![Rule::new(Purpose::ClusterPorts, to_ports.into_iter().chain([Expr::jump(CHAIN)]).collect())]
 }

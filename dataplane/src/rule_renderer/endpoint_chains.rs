@@ -75,18 +75,21 @@ enum TierResult {
 }
 
 impl<'a> EndpointChain<'a, '_> {
+    /// Adds the rules of an endpoint that is only observed. Returns what the interim ruleset keeps of the chain.
     fn observe(&mut self) -> Interim {
         self.sample();
         self.push(Purpose::Observed, vec![Expr::accept()]);
         Interim::Whole
     }
 
+    /// Adds the rules of an endpoint that is enforced. Returns what the interim ruleset keeps of the chain.
     fn enforce(&mut self, stage: Stage, key: &ResourceKey, endpoint: &'a Endpoint) -> Interim {
         self.before_policy(stage, endpoint);
         if self.info.failsafes != Failsafes::None {
             let failsafes = failsafe_chains::of_endpoint(self.table, stage, key, endpoint);
             self.push("failsafes", vec![Expr::jump(failsafes)]);
         }
+
         let structure = self.table.structure;
         let protected =
             if structure.any_interface.as_ref() == Some(key) { structure.protected.as_ref() } else { None };
@@ -100,6 +103,7 @@ impl<'a> EndpointChain<'a, '_> {
         if protected.is_some() && stage == Stage::ForwardIngress {
             self.push("bridged neighbour discovery", protected_host::bridged_discovery());
         }
+
         let observes_outgoing = protected.is_some_and(|host| host.outgoing == Outgoing::Observed);
         if !endpoint.staged.is_empty() || (is_outgoing && observes_outgoing) {
             self.sample();
@@ -107,6 +111,7 @@ impl<'a> EndpointChain<'a, '_> {
         if let Some(staged) = staged_chains::render(self.table, stage, key, endpoint) {
             self.count_staged(staged);
         }
+
         // So far, each draft is one rule.
         let before_policy = self.rules.len();
         self.evaluate(endpoint);
@@ -116,6 +121,7 @@ impl<'a> EndpointChain<'a, '_> {
         Interim::AtLeast(before_policy)
     }
 
+    /// Sends samples of new connections to the node.
     fn sample(&mut self) {
         // Connection tracking does not say at which interface a forwarded connection has arrived.
         let is_forwarded_in = self.info.policies == PolicyClass::Forward && self.info.is_ingress();

@@ -1,9 +1,11 @@
 //! The chains for packets that no policy can deny: IPv6 neighbour discovery, IGMP, DHCP, the ports and members of the cluster,
 //! and the configured failsafe ports.
 //!
-//! An address that a forward gives wholly to another machine has none of these ports, so rules and blocks apply to all of its ports.
+//! Endpoints usually share these chains. Rate limits also apply to the configured ports, so an endpoint with a limit has a failsafe
+//! chain of its own.
 //!
-//! The limits of an endpoint also apply to the configured ports. Then the endpoint has a failsafe chain of its own.
+//! A *whole address* is one that a port forward gives to another machine with all its ports (`port-forward any`). Such an address has
+//! no failsafe ports, so rules and blocks apply to all of its ports.
 //!
 //! Calico has no rule for neighbour discovery. Without this rule, an endpoint that denies everything loses IPv6 on its
 //! link: connection tracking does not track these packets, so they never count as established.
@@ -49,6 +51,7 @@ pub(crate) fn render(table: &mut Table<'_>) {
         .filter(|info| info.failsafes != Failsafes::None)
         .map(|info| (chain(&info), info.direction(), info.failsafes == Failsafes::PortsAndReplies))
         .collect();
+
     for (name, direction, with_replies) in used {
         let mut rules = link_protocols(table);
         if direction == PolicyType::Ingress && !with_replies {
@@ -81,9 +84,11 @@ pub(super) fn of_endpoint(
     if limited.is_empty() {
         return chain(&stage.info()).to_owned();
     }
+
     let [name, limits] = OWN_CHAINS.map(|purpose| names::of_endpoint(stage, key, purpose));
     limited.push(Rule::new("failsafe ports", vec![Expr::accept()]));
     table.add_chain(&limits, Chain::new(limited).with_interim(Interim::Last));
+
     let mut rules = skip_whole_addresses(table);
     rules.extend(always_open_inbound(table));
     rules.extend(configured_ports(table, PolicyType::Ingress, Side::Destination, &Expr::goto(limits)));
@@ -91,6 +96,7 @@ pub(super) fn of_endpoint(
     name
 }
 
+/// The rules that leave the failsafe chain for packets to a whole address.
 fn skip_whole_addresses(table: &mut Table<'_>) -> Vec<Rule> {
     nat::to_whole_addresses(table, &"address of another machine".into(), &[Expr::ret()])
 }
@@ -101,6 +107,7 @@ fn limited_rules(table: &mut Table<'_>, endpoint: &Endpoint) -> Vec<Rule> {
     let lists = endpoint.tiers.get(&PolicyClass::Normal).into_iter().flatten().map(|tier| &tier.ingress);
     let policies = lists.filter(|list| list.has_limit()).flat_map(|list| list.iter());
     let profiles = endpoint.profiles.iter().filter_map(ProfileRef::rules);
+
     let mut limited = Vec::new();
     for rules in policies.chain(profiles).filter(|_| !endpoint.denied.contains(&PolicyClass::Normal)) {
         let key = &rules.key;
@@ -124,7 +131,8 @@ fn always_open_inbound(table: &mut Table<'_>) -> Vec<Rule> {
     rules
 }
 
-/// The same before routing, and the replies of members: connection tracking may not have seen who has opened the connection.
+/// The rules of `always_open_inbound` for the chain of blocks, which runs before routing. They also accept the replies of members,
+/// because connection tracking may not have seen who has opened the connection.
 pub(super) fn never_blocked(table: &mut Table<'_>) -> Vec<Rule> {
     let mut rules = nat::to_whole_addresses(table, &Purpose::Blocked.into(), &[Expr::Counter, Expr::drop()]);
     rules.extend(always_open_inbound(table));
@@ -170,6 +178,7 @@ fn dhcp(table: &Table<'_>, direction: PolicyType, packets: &Dhcp) -> Option<Rule
     let mut exprs = vec![Expr::NfProto(packets.family), Expr::L4Proto { op: Op::Eq, protocol: UDP }];
     exprs.extend(packets.source.map(|source| Expr::port(Side::Source, source)));
     exprs.extend([Expr::port(Side::Destination, packets.destination), Expr::accept()]);
+
     let is_needed = table.options.always_open.neighbour_discovery
         && packets.is_ingress == (direction == PolicyType::Ingress)
         && (packets.family == Family::V4 || table.structure.settings.ipv6);
@@ -187,12 +196,14 @@ fn ports(table: &mut Table<'_>, direction: PolicyType, side: Side) -> Vec<Rule> 
     rules
 }
 
+/// The rules for the failsafe ports in the FelixConfiguration.
 fn configured_ports(table: &mut Table<'_>, direction: PolicyType, side: Side, verdict: &Expr) -> Vec<Rule> {
     let settings = &table.structure.settings;
     let (set, configured) = match direction {
         PolicyType::Ingress => ("fs_in", &settings.failsafe_inbound),
         PolicyType::Egress => ("fs_out", &settings.failsafe_outbound),
     };
+
     let (for_all, restricted): (Vec<_>, Vec<_>) =
         configured.iter().partition(|failsafe| failsafe.net.is_none() && failsafe.interface.is_none());
     let for_all = for_all.iter().map(|failsafe| (failsafe.protocol, failsafe.port)).collect();
@@ -208,12 +219,14 @@ fn configured_ports(table: &mut Table<'_>, direction: PolicyType, side: Side, ve
     rules
 }
 
+/// The rules for the API port and the peer port of this host.
 fn local_ports(table: &mut Table<'_>, side: Side) -> Vec<Rule> {
     let ports = table.options.always_open.inbound.iter();
     let ports = ports.map(|port| (TCP, *port)).collect();
     port_rules(table, "protected_in", side, &ports, Purpose::ClusterPorts, &Expr::accept())
 }
 
+/// The rules for the addresses and ports of the other members.
 fn members(table: &mut Table<'_>, side: Side) -> Vec<Rule> {
     let mut rules = Vec::new();
     for (family, name) in [(Family::V4, "protected_out4"), (Family::V6, "protected_out6")] {
@@ -255,6 +268,7 @@ fn port_rules(
         };
         return ports.iter().map(rule).collect();
     }
+
     let elements = ports.iter().map(|&(protocol, port)| Element::ProtocolPort { protocol, port }).collect();
     table.add_set(name, Set::new(SetKind::ProtocolPorts, elements));
     vec![Rule::new(purpose, vec![Expr::ProtocolPortSet { side, set: name.to_owned() }, verdict.clone()])]

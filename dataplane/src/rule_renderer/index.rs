@@ -5,11 +5,13 @@
 //!                   a section: 400 policies                      the next 40                      jump gnp/b/ingress
 //! ```
 //!
-//! Each rule has a key (`keys`): its ports or its addresses, whichever the fewest others in its section have. A packet enters a part of
-//! the list only if it has one of the keys in it. The order stays as it is, so a key too many only costs time.
+//! A long list is cut into sections, and each section into parts, which are chains. Each rule has a key (`keys`): its ports or its
+//! addresses, whichever the fewest other rules of its section have. A packet enters a part only if it has the key of a rule in it. For
+//! example, a packet to port 22 skips a part whose policies are all for the ports 8000 to 8039. The order of the rules stays as it is,
+//! so an unnecessary key costs time, but changes no verdict.
 //!
-//! The names of the items decide where sections and parts end. So a new policy usually changes only its own part, and the keys above
-//! it. A section depends on no other one.
+//! Sections and parts begin at items whose names have a certain hash, as in content-defined chunking. So a new policy usually changes
+//! only its own part, and the keys that lead into that part. A section depends on no other one.
 
 use std::ops::{Add, Sub};
 
@@ -22,7 +24,8 @@ use crate::policy::rules::{PolicyRule, name_hash};
 use crate::rule_renderer::keys::{Frequencies, Keys};
 use crate::rule_renderer::{Table, names};
 
-/// The parts and the members of their sets in one table. Beyond, lists stay plain. The kernel finds a set by a search of all.
+/// Upper limits for the parts in one table, and for the members of their sets. Further lists are not divided. The limit for parts is
+/// needed because the kernel finds a set by a linear search.
 const PARTS_MAX: usize = 3_000;
 const MEMBERS_MAX: usize = 400_000;
 
@@ -34,7 +37,7 @@ const KEYS: &str = "-keys";
 pub struct PartSizes {
     /// A shorter list stays as it is.
     list_min: usize,
-    /// So many neighbours with keys, or parts, are worth another lookup.
+    /// A lookup is worth its cost only for at least this number of consecutive items with keys, or of parts.
     run_min: usize,
     /// The items that a part has at least, and the average number of further ones.
     part_min: usize,
@@ -76,7 +79,8 @@ impl PartSizes {
         policies >= self.inline_min
     }
 
-    /// Splits a list into sections, of which none is empty. An entry stands for `len` items, and `hash` is that of the name of the first.
+    /// Splits a list into sections, of which none is empty. An entry can stand for several items: `len` returns their number, and
+    /// `hash` the hash of the name of the first one.
     pub(super) fn sections<T>(
         self,
         entries: &[T],
@@ -87,13 +91,15 @@ impl PartSizes {
         entries.chunk_by(move |last, next| {
             length += len(last);
             let ends = length >= self.section_min && hash(next).is_multiple_of(self.section_more);
-            length *= usize::from(!ends);
+            if ends {
+                length = 0;
+            }
             !ends
         })
     }
 }
 
-/// What a table has spent on its parts.
+/// How much of [`PARTS_MAX`] and [`MEMBERS_MAX`] a table or a piece of it uses.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Spent {
     parts: usize,
@@ -103,7 +109,8 @@ pub(super) struct Spent {
 }
 
 impl Spent {
-    /// False if `more` has lacked room itself, so that it is tried again.
+    /// Whether both together stay within the limits. The result is also false if `more` was rendered without some parts for lack of
+    /// room, so that the cache renders it again.
     pub(super) fn has_room_for(self, more: Spent) -> bool {
         more.refused == 0
             && self.parts + more.parts <= PARTS_MAX
@@ -145,9 +152,9 @@ impl Sub for Spent {
 pub(super) struct Item<'a> {
     /// Unique in its list.
     pub(super) name: String,
-    /// A packet that matches none of these can skip the item. `None` if it must stay in its chain.
+    /// The rules of the item. A packet that matches none of them can skip it. `None` if the item must not move into a part.
     pub(super) conditions: Option<&'a [PolicyRule]>,
-    /// Whether it can end the list without a verdict. In a part, it must then set the bit of Pass, and return.
+    /// Whether it can end the list without a verdict, as a Pass rule does. In a part, it must then set the Pass bit, and return.
     pub(super) may_end: bool,
 }
 
@@ -160,20 +167,13 @@ pub(super) enum ItemPlace {
     Part,
 }
 
-/// What the rules of a section do.
+/// What a list is rendered for. The same policies become different rules for each use.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ListUse {
-    Enforce {
-        direction: PolicyType,
-        allow: OnAllow,
-        deny: OnDeny,
-        inlines: bool,
-    },
-    /// They count packets for staged policies. `is_last`: no tier follows.
-    Count {
-        direction: PolicyType,
-        is_last: bool,
-    },
+    /// The rules decide about packets. With `inlines`, a part has the rules of short policies in place of jumps to them.
+    Enforce { direction: PolicyType, allow: OnAllow, deny: OnDeny, inlines: bool },
+    /// The rules count packets for staged policies. `is_last` says that no tier follows.
+    Count { direction: PolicyType, is_last: bool },
 }
 
 /// How the new chains of a section are named.
@@ -181,8 +181,8 @@ pub(super) enum ListUse {
 pub(super) struct PartNames<'a> {
     /// The beginning of the names. The rest depends on the first item of a part, so most changes keep it.
     pub(super) owner: &'a str,
-    /// For a variant of another section: the beginning of the names of the lower parts, and their purpose. The rest depends on all
-    /// their items and keys, so variants share their equal parts.
+    /// Set for a variant of another section (see `sections`): the beginning of the names of its innermost parts, and the use of the
+    /// list. The rest of such a name is a hash of all items and keys, so variants share their equal parts.
     pub(super) shared: Option<(&'a str, &'a ListUse)>,
 }
 
@@ -202,7 +202,7 @@ impl PartNames<'_> {
     }
 }
 
-/// An item, or a part with the rules that enter it.
+/// A node of the tree that [`nest`] builds: an item with its rules, or a part with the rules that jump into it.
 #[derive(Default)]
 struct Node<'a> {
     name: String,
@@ -211,8 +211,8 @@ struct Node<'a> {
     rules: Vec<Rule>,
 }
 
-/// The rules of one section. `render` is called once with the index of each item.
-/// [`return_if_ended`] follows each jump to a part that can end the list.
+/// Returns the rules of one section, and adds its parts to the table. `render` is called once for each item, with its index. In the
+/// result, [`return_if_ended`] follows each jump to a part that can end the list.
 pub(super) fn divide<'t>(
     table: &mut Table<'t>,
     names: PartNames<'_>,
@@ -224,6 +224,8 @@ pub(super) fn divide<'t>(
         Some(Node { name, keys: frequencies.rarest(conditions?)?, may_end, rules: Vec::new() })
     };
     let mut nodes: Vec<(usize, Option<Node<'_>>)> = items.into_iter().map(node).enumerate().collect();
+
+    // An item without keys stays where it is. So each run of items with keys gets parts of its own.
     let mut rules = Vec::new();
     for run in nodes.chunk_by_mut(|(_, left), (_, right)| left.is_some() && right.is_some()) {
         let mut nodes: Vec<Node<'_>> = run.iter_mut().filter_map(|(_, node)| node.take()).collect();
@@ -239,7 +241,8 @@ pub(super) fn divide<'t>(
     rules
 }
 
-/// A `return` leaves only one chain, so each chain above it needs this rule.
+/// The rule that returns if an item has ended the list. A `return` leaves only one chain, so each chain above that item needs this
+/// rule.
 pub(super) fn return_if_ended(table: &Table<'_>) -> Rule {
     Rule::new(Purpose::ListEnded, vec![Expr::MarkSet(table.structure.settings.marks.pass), Expr::ret()])
 }
@@ -249,12 +252,13 @@ pub(crate) fn owner(chain: &str) -> &str {
     chain.rsplit_once('/').filter(|(_, last)| last.starts_with(names::PART)).map_or(chain, |(owner, _)| owner)
 }
 
-/// Whether neighbours that all have keys are worth parts, and the table has room for those.
+/// Whether these consecutive items are enough for parts, and the table has room for those. If so, their set members count as spent.
 fn reserve(table: &mut Table<'_>, nodes: &[Node<'_>]) -> bool {
     let sizes = table.options.parts;
     if nodes.len() < sizes.run_min {
         return false;
     }
+
     // Each key is in the sets of both levels.
     let members = 2 * nodes.iter().map(|node| node.keys.members()).sum::<usize>();
     let has_room = table.spent.has_room_for(Spent {
@@ -270,11 +274,13 @@ fn reserve(table: &mut Table<'_>, nodes: &[Node<'_>]) -> bool {
     has_room
 }
 
-/// Puts the nodes into parts, and several parts into another one. Each level needs two of the 16 nested jumps that the kernel allows,
-/// in an endpoint and again in a policy.
+/// Puts the nodes into parts, and many parts into an outer one. There are only two levels, because each level needs two of the 16
+/// nested jumps that the kernel allows, in an endpoint and again in a policy.
 fn nest(table: &mut Table<'_>, names: PartNames<'_>, nodes: Vec<Node<'_>>) -> Vec<Rule> {
     let sizes = table.options.parts;
-    let (mut parts, mut part) = (Vec::new(), Vec::new());
+
+    let mut parts = Vec::new();
+    let mut part = Vec::new();
     for node in nodes {
         if part.len() >= sizes.part_min && name_hash(&node.name).is_multiple_of(sizes.part_more) {
             parts.push(add_part(table, names, 1, std::mem::take(&mut part)));
@@ -282,21 +288,26 @@ fn nest(table: &mut Table<'_>, names: PartNames<'_>, nodes: Vec<Node<'_>>) -> Ve
         part.push(node);
     }
     parts.push(add_part(table, names, 1, part));
+
     if parts.len() >= sizes.run_min {
         return add_part(table, names, 2, parts).rules;
     }
     parts.into_iter().flat_map(|part| part.rules).collect()
 }
 
-/// Adds the chain and the sets for at least one node.
+/// Adds the chain and the sets of a part with at least one node. The result has the rules that enter the part.
 fn add_part<'a>(table: &mut Table<'_>, names: PartNames<'_>, level: usize, nodes: Vec<Node<'a>>) -> Node<'a> {
-    let (mut part, mut rules) = (Node { name: nodes[0].name.clone(), ..Node::default() }, Vec::new());
-    let (chain, label) = (names.chain(level, &nodes), format!("from {}", part.name));
+    let chain = names.chain(level, &nodes);
+    let label = format!("from {}", nodes[0].name);
+
+    let mut part = Node { name: nodes[0].name.clone(), ..Node::default() };
+    let mut rules = Vec::new();
     for node in nodes {
         part.keys.append(node.keys);
         part.may_end |= node.may_end;
         rules.extend(node.rules);
     }
+
     let lookups = part.keys.matches(table, &chain);
     let with = |exprs: &[Expr], verdict: Expr| Rule::new(label.clone(), [exprs, &[verdict]].concat());
     let enter = match &lookups[..] {
@@ -311,6 +322,7 @@ fn add_part<'a>(table: &mut Table<'_>, names: PartNames<'_>, level: usize, nodes
             with(&[], Expr::jump(keys))
         }
     };
+
     table.add_chain(chain, Chain::new(rules));
     table.spent.parts += 1;
     part.rules = [enter].into_iter().chain(part.may_end.then(|| return_if_ended(table))).collect();

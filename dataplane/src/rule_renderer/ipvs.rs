@@ -9,7 +9,7 @@
 //!  client ◄── forward ◄── IPVS ◄──────────── real server in NAT mode
 //! ```
 //!
-//! Only packets to and from a service are exempt from the check for invalid ones. On a protected host, the packets that IPVS sends on
+//! So the packets to and from a service are exempt from the check for invalid ones. On a protected host, the packets that IPVS passes on
 //! need no further rule, because the policy has admitted their client.
 
 use std::collections::BTreeSet;
@@ -133,7 +133,7 @@ pub(super) fn later_packets(table: &Table<'_>) -> Vec<Vec<Expr>> {
     families(table).into_iter().map(of_family).collect()
 }
 
-/// A host without services gets no set and no rule.
+/// The IP versions that need sets and rules. There are none on a host without services.
 fn families(table: &Table<'_>) -> Vec<Family> {
     if table.options.ipvs.services.is_empty() { Vec::new() } else { Family::ALL.to_vec() }
 }

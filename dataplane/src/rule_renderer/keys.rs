@@ -1,5 +1,7 @@
-//! The keys of rules: what a packet must have for a rule to match. The keys of all rules in a part of a long list become the
-//! few matches that lead into this part.
+//! Chooses the keys of rules, and turns them into the few matches that lead into a part of a long list (`index`).
+//!
+//! A *key* is one condition that every packet of a rule meets. A rule for TCP port 443 from 10.0.0.0/8 has two possible keys: the port
+//! and the source. If most rules of its section are for port 443, the source excludes more packets, so it becomes the key.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -13,22 +15,25 @@ use crate::policy::desired::{PolicyRule, SetId};
 use crate::rule_renderer::rule_matches::selector_sets;
 use crate::rule_renderer::{Table, link_local, names};
 
-/// The single ports or the networks in one key. More ports are compared as ranges.
+/// Upper limit for the single ports or the networks in one key. More ports are compared as ranges, and more networks are no key.
 const MEMBERS_MAX: usize = 128;
 
 /// The ranges of ports that are compared for one part and protocol. Further ones are joined with their nearest neighbours.
 const RANGES_MAX: usize = 4;
 
-/// Ranges and selectors can let many other packets into a part. They count like a key that so many more rules have.
+/// The penalty for ranges and selectors, which can let many other packets into a part. Such a key counts as if this number of further
+/// rules had it.
 const INEXACT_RULES: usize = 32;
 
-/// A rule without port numbers.
+/// The ports of a rule without port numbers.
 const ALL_PORTS: PortRange = PortRange { min: 0, max: u16::MAX };
 
-/// A condition that each packet of a rule fulfils.
+/// A condition that every packet of a rule meets. The `u8` is the protocol.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 enum Key<'a> {
+    /// Few enough destination ports to put each into a set.
     Ports(u8, &'a [PortRange]),
+    /// More destination ports than that.
     Ranges(u8, &'a [PortRange]),
     Nets(Side, &'a [IpNet]),
     Selector(Side, &'a SetId),
@@ -36,12 +41,14 @@ enum Key<'a> {
 }
 
 impl<'a> Key<'a> {
+    /// The possible keys of a rule.
     fn all_of(rule: &'a PolicyRule) -> impl Iterator<Item = Key<'a>> {
         let ports = rule.protocol.map(|protocol| match port_numbers(rule) {
             [] => Key::Protocol(protocol),
             ports if single_ports(ports).nth(MEMBERS_MAX).is_none() => Key::Ports(protocol, ports),
             ranges => Key::Ranges(protocol, ranges),
         });
+
         let addresses =
             [(Side::Source, &rule.source), (Side::Destination, &rule.destination)].map(|(side, entity)| {
                 let is_key = (1..=MEMBERS_MAX).contains(&entity.nets.len())
@@ -55,7 +62,7 @@ impl<'a> Key<'a> {
         ports.into_iter().chain(addresses.into_iter().flatten().flatten())
     }
 
-    /// A key for each port, range or network.
+    /// Splits the key into one for each port, range or network, so that overlapping keys can be counted.
     fn members(self) -> Vec<Key<'a>> {
         match self {
             Key::Ports(protocol, ports) | Key::Ranges(protocol, ports) => {
@@ -116,7 +123,7 @@ impl<'a> Keys<'a> {
         self.0.extend(more.0);
     }
 
-    /// A letter for each rule, which tells its key from the others that it has.
+    /// One letter for each rule, which says which of its possible keys was chosen. The name of a shared part depends on these letters.
     pub(super) fn kinds(&self) -> String {
         let letter = |(key, _): &(Key<'_>, _)| match key {
             Key::Ports(..) | Key::Ranges(..) | Key::Protocol(_) => 'p',
@@ -128,7 +135,8 @@ impl<'a> Keys<'a> {
         self.0.iter().map(letter).collect()
     }
 
-    /// The members that they add to sets. Those of selectors have a limit of their own.
+    /// The number of members that the keys add to sets. The addresses of selectors do not count, because they have a limit of their
+    /// own.
     pub(super) fn members(&self) -> usize {
         let members = |(key, _): &(Key<'_>, _)| match key {
             Key::Ports(_, ports) => single_ports(ports).count(),
@@ -138,9 +146,12 @@ impl<'a> Keys<'a> {
         self.0.iter().map(members).sum()
     }
 
-    /// Adds the sets for the chain `part`. A packet that has any of the keys matches one of the results.
+    /// Adds the sets for the chain `part`, and returns alternative matches. A packet that has any of the keys meets at least one of
+    /// them.
     pub(super) fn matches(&self, table: &mut Table<'_>, part: &str) -> Vec<Vec<Expr>> {
-        let (mut ports, mut ranges) = (Vec::new(), BTreeMap::<u8, Vec<PortRange>>::new());
+        // Collect the keys by kind, because each kind needs a match of its own.
+        let mut ports = Vec::new();
+        let mut ranges = BTreeMap::<u8, Vec<PortRange>>::new();
         let mut nets = BTreeMap::<(Side, Family), Vec<IpNet>>::new();
         let mut selectors = BTreeMap::<Side, (BTreeSet<&SetId>, Vec<&PolicyRule>)>::new();
         for (key, rule) in self.0.iter().copied() {
@@ -160,6 +171,7 @@ impl<'a> Keys<'a> {
                 }
             }
         }
+
         let mut matches = Vec::new();
         if !ports.is_empty() {
             let set = names::ports_of(part);
@@ -175,7 +187,7 @@ impl<'a> Keys<'a> {
             matches.push(in_set(side, family, set));
         }
         for (side, (sets, rules)) in selectors {
-            // Large selectors exclude no address, but their ports still exclude packets.
+            // The union of large selectors has all addresses. The ports of their rules still keep other packets out.
             let ports = common_ports(&rules).unwrap_or_default();
             matches.extend(
                 Family::ALL
@@ -189,6 +201,7 @@ impl<'a> Keys<'a> {
     }
 }
 
+/// Adds a set with the addresses of all these selectors (`nft::filters`), and returns the match for it.
 fn in_union(
     table: &mut Table<'_>,
     part: &str,

@@ -21,7 +21,7 @@ use crate::rule_renderer::Table;
 
 const LINK_LOCAL: IpNet = IpNet::new_assert(IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0)), 10);
 
-/// One way in which an end of a packet can match the selectors of a rule.
+/// The further conditions of one kernel rule for the source or the destination. Each line of the table above is a variant.
 #[derive(Default)]
 pub(super) struct Variant {
     /// Whether `addresses` take the place of the set of the positive selector.
@@ -67,6 +67,7 @@ pub(super) fn any_address(side: Side) -> Vec<Expr> {
     vec![Expr::NfProto(Family::V6), Expr::Address { side, op: Op::Eq, net: LINK_LOCAL }]
 }
 
+/// Groups the addresses that have the same interfaces.
 fn by_interfaces(addresses: LinkLocal) -> BTreeMap<Vec<String>, Vec<IpNet>> {
     let mut groups: BTreeMap<Vec<String>, Vec<IpNet>> = BTreeMap::new();
     for (address, interfaces) in addresses.into_iter().filter(|(_, names)| !names.is_empty()) {

@@ -24,6 +24,17 @@
 //!
 //! Rules contain no anonymous interval sets, because the kernel fills those a moment after the rule is active. They use
 //! named sets, which `nft::plan` fills first.
+//!
+//! These terms are used throughout the folder:
+//!
+//! | term | meaning | example |
+//! |---|---|---|
+//! | stage | a place on the path of a packet at which policy applies; it has one base chain | `input`, `pre-dnat` |
+//! | list | the policies of one tier for an endpoint, or the rules of one policy | 2,000 policies in the tier `default` |
+//! | section | about 400 consecutive items of a long list, which are rendered and cached together | its policies 1 to 380 |
+//! | part | a chain for some consecutive items of a section, which a packet skips unless it has one of their keys | its policies 1 to 37 |
+//! | key | one condition that every packet of a rule meets | TCP port 443, or a source in 10.0.0.0/8 |
+//! | Pass bit | the bit of the packet mark that says that a Pass rule has ended the tier | `Marks::pass` |
 
 mod alternatives;
 mod base_chains;
@@ -137,6 +148,7 @@ pub fn render_again(desired: &Desired, options: &RenderOptions, cache: &mut Cach
         spent: index::Spent::default(),
         cache,
     };
+
     failsafe_chains::render(&mut table);
     timers::render(&mut table);
     blocks::render(&mut table);
@@ -148,6 +160,7 @@ pub fn render_again(desired: &Desired, options: &RenderOptions, cache: &mut Cach
     policy_lists::add_chains(&mut table);
     samples::render(&mut table);
     table.cache.end(&table.ruleset.chains);
+
     let mut ruleset = table.ruleset;
     let disarmed_chains = disarm_rules::chains(&ruleset, &table.selecting);
     if options.prefix.is_empty() {
@@ -155,6 +168,7 @@ pub fn render_again(desired: &Desired, options: &RenderOptions, cache: &mut Cach
     } else {
         ruleset = ruleset.with_prefix(&options.prefix);
     }
+
     // The name of the set must not get the prefix, so these rules come last.
     for name in disarmed_chains {
         if let Some(chain) = ruleset.chains.get_mut(&format!("{}{name}", options.prefix)) {
@@ -187,18 +201,21 @@ pub(crate) struct Table<'a> {
     ruleset: Ruleset,
     /// The stages in which an endpoint has a chain.
     stages: Vec<Stage>,
-    /// The chains of policies and profiles that endpoint chains jump to.
+    /// The chains of policies and profiles that endpoint chains jump to. `policy_lists::add_chains` renders them at the end.
     used: BTreeMap<String, RuleChain>,
     sections: sections::Sections,
-    /// The base chains that only select a few packets for another chain, and its name. The rule for a disarmed host goes there.
+    /// The base chains that only select a few packets for another chain, each with the name of that chain. The rule for a disarmed host
+    /// goes into the second chain, so that the other packets do not pay for it.
     selecting: BTreeMap<&'static str, &'static str>,
     /// The long lists with staged policies, whose chains endpoints share.
     staged: Vec<(Stage, Vec<&'a EndpointTier>, staged_chains::Staged)>,
+    /// How much of the limits for parts the table has used.
     spent: index::Spent,
     cache: &'a mut Cache,
 }
 
 impl Table<'_> {
+    /// Adds a chain, and leads its rules that deny packets to the chains of `samples`.
     fn add_chain(&mut self, name: impl Into<String>, mut chain: Chain) {
         for rule in chain.rules_mut() {
             samples::redirect(rule, self.options.samples);

@@ -72,7 +72,7 @@ pub(crate) fn limit(key: &ResourceKey, direction: PolicyType, index: usize) -> S
     bounded(&object(key), &format!("/{}/limit-{index}", words::direction(direction)))
 }
 
-/// The set with the sources that a limit has seen. Each member has a copy of the limit, so another limit needs another set.
+/// The set with the sources that a rate limit has seen. Each member of the set stores the limit, so a changed limit needs a new set.
 pub(crate) fn sources(chain: &str, limit: Limit, family: Family) -> String {
     format!("limit{}_{}", digit(family), hash(&format!("{chain} {limit}")))
 }
@@ -89,7 +89,7 @@ pub(crate) fn alternatives(rules: &[Rule]) -> String {
     format!("any/{}", hash(&texts.join("\n")))
 }
 
-/// A part of a long list in the chain `owner`, which `id` tells from the others.
+/// The chain for a part of the long list in the chain `owner`. `id` distinguishes it from the other parts.
 pub(crate) fn part(owner: &str, level: usize, id: &str) -> String {
     format!("{owner}/{PART}{level}-{}", hash(id))
 }
@@ -179,6 +179,7 @@ fn digit(family: Family) -> char {
     }
 }
 
+/// Joins a name and a suffix. If the result would reach [`NAME_BYTES`], the name is cut and ends with its hash.
 fn bounded(name: &str, suffix: &str) -> String {
     let room = NAME_BYTES - suffix.len();
     if name.len() < room {

@@ -7,9 +7,10 @@
 //!  nat-postrouting            ──► masquerades, also the clients of a forward whose target would reply past this host
 //! ```
 //!
-//! Each connection of a rule gets the label [`OF_NAT`]. So the node recognises it after the rule has ended, also after a restart.
+//! Each connection of a rule gets the conntrack label [`OF_NAT`]. So the node recognises it after the rule has ended, also after
+//! a restart.
 //!
-//! The networks of the clients are in a set, and many interfaces in a chain (`alternatives`). All NAT with the same list shares them.
+//! A list of client networks becomes a set, and a long list of interfaces a chain (`alternatives`). Rules with the same list share them.
 //!
 //! These chains filter nothing that the policy decides, so `disarm` leaves them alone.
 
@@ -82,8 +83,8 @@ pub struct NatOptions {
 pub struct Guard {
     /// The interfaces that forward because the administrator wants that.
     pub(crate) forwarding: BTreeSet<String>,
-    /// With the module br_netfilter, the packets between the ports of a bridge meet the hook for forwarded ones. No rule can tell them
-    /// from packets that are routed back to the same bridge, so this is empty without that module.
+    /// The bridges within which the guard accepts packets. The module br_netfilter shows these packets to the hook for forwarded ones.
+    /// Without the module this is empty, because the same rule would then only accept packets that are routed back to the same bridge.
     pub(crate) bridges: BTreeSet<String>,
 }
 
@@ -115,6 +116,7 @@ pub(super) fn render(table: &mut Table<'_>) {
     }
 }
 
+/// Adds the chains that give the packets of port forwards their new destination.
 fn translate_destinations(table: &mut Table<'_>, forwards: &[Forward<'_>]) {
     let whole = whole_addresses(table);
     let to_whole = (!whole.is_empty()).then(|| Expr::goto(WHOLE_ADDRESSES));
@@ -142,7 +144,7 @@ fn translate_destinations(table: &mut Table<'_>, forwards: &[Forward<'_>]) {
     add_chain(table, "nat-output", Some(Hook::nat(HookPoint::Output, DESTINATION_PRIORITY)), rules);
 }
 
-/// The forwards that also take the ports of SSH and of the cluster.
+/// The forwards that give an address to another machine with all its ports, even those of SSH and of the cluster.
 fn whole_addresses<'a>(table: &Table<'a>) -> Vec<Forward<'a>> {
     let advertised = &table.options.always_open.advertised;
     let forwards = table.structure.nat.iter().filter_map(|nat| Some((nat, nat.forward()?)));
@@ -163,7 +165,8 @@ pub(super) fn to_whole_addresses(table: &mut Table<'_>, label: &RuleLabel, actio
     rules
 }
 
-/// The command refuses a forward for the ports of SSH and the cluster, but a host can get one later, through a label or a new SSH port.
+/// The rules that keep the ports of SSH and of the cluster from being forwarded. The command refuses such a forward, but a host can get
+/// one later, through a label or a new SSH port.
 ///
 /// A failsafe port is reserved only for its own clients. The forward allows the port for its clients too, so these must be translated,
 /// or they would reach the SSH server in spite of `--ssh-from`.
@@ -220,6 +223,7 @@ fn by_port(table: &mut Table<'_>, forwards: &[Forward<'_>], ports: RangeInclusiv
     rules
 }
 
+/// The rules that translate the destination for one forward.
 fn translations(table: &mut Table<'_>, nat: &Nat, forward: &PortForward) -> Vec<Rule> {
     let mut rules = Vec::new();
     let mut translate = |table: &mut Table<'_>, forward: &PortForward| {
@@ -349,6 +353,8 @@ fn masquerading_rules(table: &mut Table<'_>, path: &MasqueradedPath<'_>) -> Vec<
     rules
 }
 
+/// Adds the chains that give packets a new source: for masquerading, and for the clients of a forward whose target would reply past
+/// this host.
 fn translate_sources(
     table: &mut Table<'_>,
     forwards: &[Forward<'_>],
@@ -461,7 +467,8 @@ fn clients(table: &mut Table<'_>, nat: &Nat) -> Vec<(Family, Conditions)> {
     by_family
 }
 
-/// `Table::add_chain` would also take samples of severed connections, whose rule has no counter.
+/// Adds a chain without leading its drops to `samples`, as `Table::add_chain` would. That would also take samples of severed
+/// connections, whose rule has no counter.
 pub(super) fn add_chain(table: &mut Table<'_>, name: &str, hook: Option<Hook>, rules: Vec<Rule>) {
     let chain = Chain { hook, ..Chain::new(rules).with_interim(Interim::Whole) };
 

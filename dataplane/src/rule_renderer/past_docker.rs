@@ -7,8 +7,8 @@
 //!  nat-after-docker  ──► clears the mark
 //! ```
 //!
-//! The mark is that of `output-translated`, which no forwarded packet needs. It overrules nothing in our own table. So every matching
-//! rule with the option counts, also if another rule has allowed the connection first.
+//! The mark is the bit of `output-translated`, which no forwarded packet needs. It changes no verdict in our own table. So each matching
+//! rule with the option marks a connection, even if an earlier rule has already allowed it.
 
 use appliance_host::past_docker::{MARKING_CHAIN, chain_with_mark};
 use appliance_resources::ResourceKey;
@@ -66,6 +66,7 @@ pub(super) fn render(table: &mut Table<'_>) {
     add_chain(table, CLEARING_CHAIN, hook(IPTABLES_PRIORITY + 1), vec![clear]);
 }
 
+/// Adds the chain that labels the new forwarded connections of the rules and of the NAT with the option.
 fn add_labelling_chain(table: &mut Table<'_>, name: &str, forwarded: &[KeyedRule<'_>]) {
     let structure = table.structure;
     let label = [Expr::SetLabel(PASSES), Expr::ret()];
@@ -88,7 +89,8 @@ fn add_labelling_chain(table: &mut Table<'_>, name: &str, forwarded: &[KeyedRule
     add_chain(table, name, None, rules);
 }
 
-/// A connection to an address of the host is forwarded only if NAT sends it on. So the label opens no direct path to a container.
+/// Adds the chains that label the new connections to published ports, before NAT. Such a connection goes to an address of the host, and
+/// is forwarded only if NAT sends it on. So the label opens no direct path to a container.
 fn add_chain_for_ports(table: &mut Table<'_>, of_ports: &[KeyedRule<'_>]) {
     if of_ports.is_empty() {
         return;

@@ -29,7 +29,8 @@ pub(super) struct RuleChain {
 }
 
 impl RuleChain {
-    /// `allow` and `deny` are those of the stage.
+    /// `allow` and `deny` are the actions of the stage. If nothing in the policy can reject a packet, all stages share the chain that
+    /// drops.
     pub(super) fn new(
         table: &Table<'_>,
         rules: &Arc<Rules>,
@@ -41,7 +42,7 @@ impl RuleChain {
         RuleChain { rules: Arc::clone(rules), direction, allow, deny }
     }
 
-    /// The jump to this chain, which `policy_lists` adds later.
+    /// The jump to this chain. `policy_lists::add_chains` renders the chain later.
     pub(super) fn jump(self, table: &mut Table<'_>) -> Expr {
         let name = self.name();
         table.used.insert(name.clone(), self);
@@ -65,37 +66,41 @@ fn rule(table: &mut Table<'_>, chain: &RuleChain, index: usize) -> Vec<Rule> {
     kernel_rules(table, rule, &label, &actions)
 }
 
-/// Those for all of its rules, without parts.
+/// The kernel rules for all rules of a policy or profile, in one sequence.
 pub(super) fn plain(table: &mut Table<'_>, chain: &RuleChain) -> Vec<Rule> {
     (0..chain.rules.rules(chain.direction).len()).flat_map(|index| rule(table, chain, index)).collect()
 }
 
-/// The same with parts, if there are many.
+/// The same, but many rules are divided into parts (`index`).
 pub(super) fn divided(table: &mut Table<'_>, chain: &RuleChain) -> Vec<Rule> {
-    let (own, sizes) = (chain.rules.rules(chain.direction), table.options.parts);
+    let own = chain.rules.rules(chain.direction);
+    let sizes = table.options.parts;
     if !sizes.divides(own.len()) {
         return plain(table, chain);
     }
-    let (owner, indexes, name) =
-        (chain.name(), Vec::from_iter(0..own.len()), |index: usize| format!("rule {index}"));
+
+    let name = |index: usize| format!("rule {index}");
     let item = |&index: &usize| {
         let may_end = own[index].action == Action::Pass;
         // The Pass rule of a profile sets no bit, so its `return` would end only a part.
         let stays = may_end && chain.rules.key.kind == Kind::Profile;
         Item { name: name(index), conditions: (!stays).then(|| &own[index..=index]), may_end }
     };
-    let sections = sizes.sections(&indexes, |_| 1, |index| name_hash(&name(*index)));
-    sections
-        .flat_map(|section| {
-            divide(table, PartNames::of(&owner), section.iter().map(item).collect(), |table, at, _| {
-                rule(table, chain, section[at])
-            })
-        })
-        .collect()
+
+    let owner = chain.name();
+    let indexes = Vec::from_iter(0..own.len());
+    let mut rules = Vec::new();
+    for section in sizes.sections(&indexes, |_| 1, |index| name_hash(&name(*index))) {
+        let items = section.iter().map(item).collect();
+        rules.extend(divide(table, PartNames::of(&owner), items, |table, at, _| {
+            rule(table, chain, section[at])
+        }));
+    }
+    rules
 }
 
-/// For a rule with a limit: adds a chain that drops the new connections of a source beyond it, and runs `accept` for the others.
-/// Returns the verdict that goes there.
+/// Adds the chain for the rate limit of a rule, and returns the verdict that goes there. `None` if the rule has no limit. The chain
+/// drops the new connections of a source that exceeds the limit, and runs `accept` for all other packets.
 pub(super) fn limit(
     table: &mut Table<'_>,
     key: &ResourceKey,
@@ -109,9 +114,11 @@ pub(super) fn limit(
     let label = RuleLabel::Policy { direction, index, policy: key.clone() };
     let with_label = |exprs| Rule::new(label.clone(), exprs);
 
+    // These packets must not count, because the limit has seen their connection already.
     let counted_before = if rule.is_before_nat { protected_host::was_published(table) } else { None };
     let uncounted = ipvs::later_packets(table).into_iter().chain(counted_before);
     let mut rules = Vec::from_iter(uncounted.map(|matches| with_label([&matches, accept].concat())));
+
     let full = names::full_limit(&name, limit);
     table.add_set(full.clone(), Set::timed(SetKind::RecordedFamilies));
     for family in Family::ALL {
@@ -125,17 +132,21 @@ pub(super) fn limit(
             Expr::Counter,
             Expr::drop(),
         ]));
+
+        // A source that found no room in the set is not limited. This rule records that, so that the node can report it.
         let record = Expr::RecordFamily { set: full.clone(), seconds: FULL_LIMIT_SECONDS };
         rules.push(Rule::new(
             RuleLabel::FullLimit { policy: key.clone() },
             vec![Expr::NfProto(family), Expr::FirstPacket, Expr::Uncounted { family, set, limit }, record],
         ));
     }
+
     rules.push(with_label(accept.to_vec()));
     table.add_chain(&name, Chain::new(rules));
     Some(Expr::goto(name))
 }
 
+/// The statements and the verdict of a rule.
 fn actions(table: &Table<'_>, chain: &RuleChain, rule: &PolicyRule) -> Vec<Expr> {
     let settings = &table.structure.settings;
     let mut exprs = vec![Expr::Counter];

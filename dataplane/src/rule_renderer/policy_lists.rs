@@ -1,8 +1,8 @@
 //! The rules that lead a packet through the policies of one tier.
 //!
 //! Usually each policy has a chain, and the list has a jump to it. A long list is divided (`index`), and shared by all endpoints
-//! that have it. On a host with very many policies, a part has the rules of a short policy instead of the jump: for each change, nft
-//! reads all chains of the table, and the kernel checks all jumps.
+//! that have it. On a host with very many policies, a short policy is *inlined*: a part has its rules in place of the jump. That makes
+//! changes faster, because for each of them nft reads all chains of the table, and the kernel checks all jumps.
 
 use std::sync::Arc;
 
@@ -18,10 +18,10 @@ use crate::rule_renderer::policy_chains::{self, RuleChain};
 use crate::rule_renderer::sections::Owner;
 use crate::rule_renderer::{Table, names};
 
-/// A policy with more rules keeps its chain, because each list would have a copy of them.
+/// Upper limit for the rules of an inlined policy, because each list has its own copy of them.
 const INLINED_RULES_MAX: usize = 4;
 
-/// A longer name would be cut in the label, which is all that identifies an inlined rule.
+/// Upper limit for the name of an inlined policy. Only the label identifies its rules, and a longer name would be cut there.
 const INLINED_NAME_BYTES_MAX: usize = 95;
 
 /// The policies of a tier in a stage. There is at least one.
@@ -40,7 +40,8 @@ impl List<'_> {
         endpoint: &str,
         label: &dyn Fn(Purpose) -> RuleLabel,
     ) -> Vec<Rule> {
-        let (List { tier, policies, stage }, sizes) = (self, table.options.parts);
+        let List { tier, policies, stage } = self;
+        let sizes = table.options.parts;
         if !sizes.divides(policies.len()) {
             let mut rules = Vec::new();
             let mut may_have_passed = false;
@@ -51,6 +52,7 @@ impl List<'_> {
             }
             return rules;
         }
+
         let inlines = sizes.inlines(table.structure.policies.len());
         let list_use =
             ListUse::Enforce { direction: stage.direction(), allow: stage.allow, deny: stage.deny, inlines };
@@ -61,11 +63,13 @@ impl List<'_> {
         if !policies.has_pass(stage.direction()) {
             return rules;
         }
+
         // After a Pass, the chain of the endpoint must not return, but continue with the next tier.
         let ended = index::return_if_ended(table);
         rules.into_iter().filter(|rule| *rule != ended).map(|jump| unless_passed(table, jump)).collect()
     }
 
+    /// The rules for one section of a long list.
     fn section(
         self,
         table: &mut Table<'_>,
@@ -79,9 +83,10 @@ impl List<'_> {
             conditions: Some(policy.rules(direction)),
             may_end: policy.has_pass(direction),
         });
+
         index::divide(table, names, items.collect(), |table, at, place| {
             let policy = &section[at];
-            if inlines && place == ItemPlace::Part && self.is_short(policy) {
+            if inlines && place == ItemPlace::Part && self.can_inline(policy) {
                 return policy_chains::plain(table, &self.chain(table, policy));
             }
             let ended = policy.has_pass(direction).then(|| index::return_if_ended(table));
@@ -89,8 +94,8 @@ impl List<'_> {
         })
     }
 
-    /// A Log rule keeps its chain, because all endpoints share its rate.
-    fn is_short(self, policy: &Rules) -> bool {
+    /// Whether a policy can be inlined. One with a Log rule cannot, because all endpoints share the rate limit of that rule.
+    fn can_inline(self, policy: &Rules) -> bool {
         let rules = policy.rules(self.stage.direction());
         rules.len() <= INLINED_RULES_MAX
             && words::object(&policy.key).len() <= INLINED_NAME_BYTES_MAX
@@ -107,6 +112,7 @@ impl List<'_> {
     }
 }
 
+/// Adds the condition that no Pass rule has ended the tier.
 fn unless_passed(table: &Table<'_>, mut rule: Rule) -> Rule {
     rule.exprs_mut().splice(..0, table.unless_passed(true));
     rule

@@ -1,9 +1,11 @@
 //! The rules that the endpoint of a protected host adds (`appliance_resources::protection`).
 //!
-//! Before NAT, the kernel does not know whether a container publishes a port. So `published` sends each new connection to an
-//! address of the host through the chain of `input`, and labels it. With this label, `input` does not evaluate the packet again.
-//! A bit of the packet mark would disturb mangle rules and policy routing, so only a kernel without labels gets one: that of
-//! `output-translated`, which no arriving packet needs.
+//! A port that a container publishes must obey the same rules as a port of the host, but NAT leads its packets past the stage `input`.
+//! So the stage `published`, which runs before NAT, sends each new connection to an address of the host through the endpoint's chain
+//! for `input`. It gives the connection a conntrack label, with which `input` does not evaluate the packet a second time.
+//!
+//! A kernel without such labels gets a bit of the packet mark in their place: that of `output-translated`, which no arriving packet
+//! needs. The label is preferred, because a bit of the mark can disturb mangle rules and policy routing.
 
 use std::collections::BTreeSet;
 
@@ -43,11 +45,13 @@ pub(super) fn before_dispatch(table: &Table<'_>, stage: Stage) -> Vec<Rule> {
     rules
 }
 
-/// The rules that keep packets from the endpoint.
+/// The rules that accept some packets before they reach the endpoint: those of the loopback interface, DNS and DHCP of guests, and
+/// those that another stage evaluates.
 pub(super) fn before_endpoint(table: &mut Table<'_>, stage: Stage) -> Vec<Rule> {
     let Some(Protected { scope, bridges, .. }) = &table.structure.protected else { return Vec::new() };
     let at = if stage.info().interface == InterfaceSide::Arriving { from } else { to };
     let mut rules = vec![Rule::new("loopback", vec![at(LOOPBACK), Expr::accept()])];
+
     let service = || Expr::ProtocolPortSet { side: Side::Destination, set: SERVICES.to_owned() };
     if stage == Stage::Published && scope.filters_guests {
         for name in bridges.keys() {
@@ -68,6 +72,7 @@ pub(super) fn before_endpoint(table: &mut Table<'_>, stage: Stage) -> Vec<Rule> 
             None => vec![Expr::CtState(vec![CtState::New]), Expr::HasLabel(EVALUATED), Expr::accept()],
         };
         rules.push(Rule::new(Purpose::OtherStage, accept_evaluated));
+
         let ports = BRIDGE_SERVICES.map(|(protocol, port)| Element::ProtocolPort { protocol, port });
         table.add_set(SERVICES, Set::new(SetKind::ProtocolPorts, ports.into_iter().collect()));
         rules.extend(
@@ -79,7 +84,8 @@ pub(super) fn before_endpoint(table: &mut Table<'_>, stage: Stage) -> Vec<Rule> 
     rules
 }
 
-/// The expressions before the `goto` from `published` to the endpoint.
+/// The expressions before the `goto` from `published` to the endpoint. They match an address of this host, and mark the connection as
+/// evaluated.
 pub(super) fn to_own_address(table: &Table<'_>) -> [Expr; 2] {
     [Expr::OwnDestination, mark_bit(table).map_or(Expr::SetLabel(EVALUATED), Expr::set_mark)]
 }
@@ -108,7 +114,7 @@ pub(super) fn needed_connections(table: &mut Table<'_>, host: &Protected) -> Opt
     jump_unless_empty(table, NEEDED, rules)
 }
 
-/// A client repeats a query over TCP if the response is large. So TCP is open wherever a failsafe port admits UDP to a resolver.
+/// Opens TCP to each resolver to which a failsafe port admits UDP, because a client repeats a query over TCP if the response is large.
 fn resolvers_over_tcp(table: &Table<'_>) -> Vec<Rule> {
     let mut rules = Vec::new();
     for net in table.options.always_open.resolvers.iter().copied().map(IpNet::from) {
@@ -139,8 +145,8 @@ pub(super) fn own_containers(table: &mut Table<'_>, host: &Protected) -> Option<
     jump_unless_empty(table, OWN_CONTAINERS, rules.collect())
 }
 
-/// With the module br_netfilter, rules for forwarding also see what ARP does for IPv4. Denying that would end the allowed connections
-/// of a guest too.
+/// Accepts IPv6 address resolution within a bridge. With the module br_netfilter, the rules for forwarded packets see these messages,
+/// unlike ARP. Denying them would also end the allowed connections of a guest.
 pub(super) fn bridged_discovery() -> Vec<Expr> {
     let discovery = Expr::IcmpType { family: Family::V6, op: Op::Eq, types: ADDRESS_RESOLUTION.to_vec() };
     vec![Expr::NfProto(Family::V6), discovery, Expr::NotRouted, Expr::accept()]
@@ -152,6 +158,7 @@ pub(super) fn end_of_forwarding(table: &mut Table<'_>, host: &Protected) -> Vec<
         return close_containers(table, host);
     }
     let mut rules = vec![Rule::new(PUBLISHED, vec![Expr::Dnat, Expr::HasLabel(EVALUATED), Expr::accept()])];
+
     // With the module br_netfilter, bridged packets meet the hook for forwarded ones.
     for name in host.bridges.keys() {
         rules.push(Rule::new("within a bridge", vec![from(name), to(name), Expr::accept()]));
@@ -160,7 +167,8 @@ pub(super) fn end_of_forwarding(table: &mut Table<'_>, host: &Protected) -> Vec<
     rules
 }
 
-/// Without these rules, a neighbour could avoid the policy for a published port with a route to the address of the container.
+/// The rules that drop packets which are addressed directly to a container. Without them, a neighbour with a route to the container's
+/// address could avoid the policy for a published port.
 fn close_containers(table: &mut Table<'_>, host: &Protected) -> Vec<Rule> {
     let admitted = host.bridges.iter().filter(|(_, bridge)| host.scope.reaches_containers(**bridge));
     let accept_from = |name: &String| Rule::new("from a guest", vec![from(name), Expr::accept()]);
@@ -181,7 +189,8 @@ fn close_containers(table: &mut Table<'_>, host: &Protected) -> Vec<Rule> {
     containers(host).map(|name| send_to(TO_CONTAINER, name)).chain(to_named).collect()
 }
 
-/// The bit that replaces the label. Closed forwarding needs the label, because the bit is cleared before its rules.
+/// The bit of the packet mark that replaces the conntrack label. `None` if the label is used. Closed forwarding always uses the label,
+/// because the bit is cleared before its rules run.
 fn mark_bit(table: &Table<'_>) -> Option<u32> {
     let uses_label = table.options.labels || table.structure.protected.as_ref()?.scope.closes_forwarding;
     if uses_label { None } else { Some(table.structure.settings.marks.translated) }

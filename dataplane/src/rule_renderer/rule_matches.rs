@@ -63,6 +63,8 @@ fn can_match(table: &Table<'_>, rule: &PolicyRule, family: Family) -> bool {
     filtered && named && listed && !excluded && (!wants_icmp || carries_icmp)
 }
 
+/// Whether a condition of the rule differs between IPv4 and IPv6. The patterns name each field, so that a new field cannot be
+/// forgotten.
 fn reads_addresses(rule: &PolicyRule) -> bool {
     let PolicyRule {
         action: _,
@@ -237,7 +239,8 @@ fn conditions(
     Conditions { head, tail, ..conditions }
 }
 
-/// The match of a local rule. After it, nft 1.1 refuses addresses and rejections, unless a match of the family follows.
+/// The match for the timer of a local rule (`timers`). A match of the family must follow it, or nft 1.1 refuses addresses and
+/// rejections in the same rule.
 fn timer(table: &Table<'_>, rule: &PolicyRule) -> Option<Expr> {
     match End::decode(table, rule.options.expires?) {
         End::At(_) => None,
@@ -289,7 +292,8 @@ fn excluded_ports(side: Side, ports: &[PortRange]) -> impl Iterator<Item = Expr>
     numeric(ports).into_iter().map(move |ports| Expr::Port { side, op: Op::NotEq, ports })
 }
 
-/// Single ports together (a hash set), and each range alone (a comparison), to avoid anonymous interval sets.
+/// Groups ports for matches: all single ports together, which become a hash set, and each range alone, which becomes a comparison. One
+/// match for both would need an anonymous interval set.
 fn numeric(ports: &[PortRange]) -> Vec<Vec<PortRange>> {
     let (single, ranges): (Vec<PortRange>, Vec<PortRange>) =
         ports.iter().partition(|range| range.min == range.max);
@@ -326,7 +330,8 @@ fn set_name(table: &Table<'_>, id: &SetId, family: Family) -> String {
     kinds.map_or_else(|| format!("missing_{id}"), |kinds| names::ip_set(id, *kinds.get(family)))
 }
 
-/// Matches the sources outside of `nets`, which are all of this family. A few need no set, so the interim ruleset has their rule.
+/// Matches the sources outside of `nets`, which are all of this family. Few networks are compared without a set, so that the interim
+/// ruleset can keep the rule.
 pub(super) fn other_sources(table: &mut Table<'_>, family: Family, nets: &[IpNet]) -> Vec<Expr> {
     if nets.len() > COMPARED_SOURCES_MAX {
         return Vec::from_iter(addresses(table, Side::Source, family, Op::NotEq, &outermost(nets)));

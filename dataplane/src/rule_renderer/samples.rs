@@ -5,9 +5,11 @@
 //!                                             drop
 //! ```
 //!
-//! The mark names the rule: a denied packet does not need it any more. The counter of `denied` has the exact total, because no
-//! change of policy writes that chain again. Endpoints that are observed or have staged policies also send their new connections,
-//! and a host with `--outgoing observe` sends its outgoing ones.
+//! A rule that denies a packet writes its [`id`] into the packet mark, which a denied packet does not need any more. So the node
+//! knows the rule of each sample. The counter in the chain `denied` has the exact total, because no change of policy rewrites that chain.
+//!
+//! Endpoints that are observed or have staged policies also send samples of their new connections, and a host with
+//! `--outgoing observe` sends those of its outgoing ones.
 
 use appliance_resources::packet::TCP;
 use appliance_resources::rule::options::Limit;
@@ -30,7 +32,7 @@ const OF_DENIED: &str = "denied";
 const OF_NEW: &str = "new";
 const OF_TRANSLATED: &str = "translated";
 
-/// One source must not use up the rate of all.
+/// The rate limits for samples. One source must not use up the rate of all.
 const EACH_SOURCE: Limit = Limit { connections: 100, seconds: 5, per_64: false };
 const ALL_SOURCES: RateLimit = RateLimit { rate: 1_000, per: Per::Second, burst: 1_000 };
 
@@ -64,6 +66,7 @@ pub(super) fn redirect(rule: &mut Rule, takes_samples: bool) {
         Some(Expr::Reject) => REJECTED,
         _ => return,
     };
+
     let end = [Expr::SetMark { keep: 0, set: id(rule.label()) }, Expr::goto(chain)];
     let exprs = rule.exprs_mut();
     exprs.pop();
@@ -96,6 +99,7 @@ pub(super) fn render(table: &mut Table<'_>) {
     }
 }
 
+/// Adds the chain in which denied packets end: it takes a sample, and then runs the rules in `end`.
 fn add_last_chain(table: &mut Table<'_>, name: &'static str, end: Vec<Vec<Expr>>) {
     let mut rules = Vec::new();
     if table.options.samples {
@@ -106,14 +110,17 @@ fn add_last_chain(table: &mut Table<'_>, name: &'static str, end: Vec<Vec<Expr>>
     table.ruleset.chains.insert(name.to_owned(), Chain::new(rules));
 }
 
-/// The expressions that send a new connection to the node. Connection tracking forgets those to a closed port at once.
+/// The expressions that send a sample of a new connection to the node. The node cannot read these from connection tracking, which
+/// forgets a connection to a closed port at once.
 pub(super) fn of_new_connection(table: &mut Table<'_>) -> Option<Vec<Expr>> {
     table.options.samples.then(|| vec![Expr::FirstPacket, logging_chain(table, OF_NEW)])
 }
 
-/// Adds the chain, and returns the jump to it.
+/// Adds the chain that logs samples with this prefix, and returns the jump to it.
 fn logging_chain(table: &mut Table<'_>, prefix: &str) -> Expr {
-    let (name, mut rules) = (format!("{SAMPLE}{prefix}"), Vec::new());
+    let name = format!("{SAMPLE}{prefix}");
+
+    let mut rules = Vec::new();
     for family in Family::ALL {
         let set = names::sources(&name, EACH_SOURCE, family);
         table.add_set(set.clone(), Set::timed(SetKind::Sources(family)));
@@ -121,12 +128,14 @@ fn logging_chain(table: &mut Table<'_>, prefix: &str) -> Expr {
         rules
             .push(Rule::new("enough samples of this source", vec![Expr::NfProto(family), over, Expr::ret()]));
     }
+
     if prefix == OF_NEW {
         // The packet alone does not say whether its client has used another destination.
         let sample = Expr::Sample(LogPrefix::new(OF_TRANSLATED));
         rules.push(Rule::new("sample after DNAT", vec![Expr::Dnat, Expr::Limit(ALL_SOURCES), sample]));
         rules.push(Rule::new("after DNAT", vec![Expr::Dnat, Expr::ret()]));
     }
+
     rules.push(Rule::new("sample", vec![Expr::Limit(ALL_SOURCES), Expr::Sample(LogPrefix::new(prefix))]));
     table.add_chain(&name, Chain::new(rules).with_interim(Interim::Empty));
     Expr::jump(name)

@@ -1,7 +1,11 @@
 //! Renders a long list of policies section by section. Endpoints share each section that has the same policies for them.
 //!
-//! A change renders each different section that has its policy. So a long run of policies that are in the same number of lists is
-//! separated from the rest of its section. The variants of a section that still differ share their equal parts.
+//! Endpoints with different labels have different lists. If two lists have a section that begins at the same place but has other
+//! policies, the second is a *variant* of the first. A changed policy makes each variant that contains it render again.
+//!
+//! To keep that work small, a long run of policies that are in the same number of lists is rendered apart from the rest of its section.
+//! For example, 300 policies for all endpoints are then rendered once, although each endpoint has a policy of its own after them.
+//! Variants that still differ share their equal parts.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::Hash;
@@ -20,19 +24,22 @@ const LONG_RUN_DIVISOR: usize = 3;
 /// The long lists of the table under construction.
 #[derive(Default)]
 pub(super) struct Sections {
-    /// Whole lists and their sections. Shared chunks are compared by their addresses.
+    /// The rendered lists and sections, by their chunks. This lookup is fast, because shared chunks are compared by their addresses.
     by_chunks: Rendered<Chunk>,
+    /// The rendered sections and separated runs, by their policies.
     by_policies: Rendered<Rules>,
+    /// The names that a section has taken. A later section with the same name is a variant.
     owners: BTreeSet<String>,
 }
 
+/// The rules for a sequence of chunks or policies, in each use.
 type Rendered<T> = HashMap<Vec<Arc<T>>, BTreeMap<ListUse, Vec<Rule>>>;
 
-/// The possible beginnings of the names of the parts.
+/// The two prefixes that the names of the parts can have.
 pub(super) struct Owner<'a> {
-    /// With it, the parts keep their names when endpoints come and go.
+    /// The usual prefix. It names the tier and not the endpoint, so the parts keep their names when endpoints come and go.
     pub(super) tier: String,
-    /// For a section that begins like one of another list in the tier, but differs from it.
+    /// The prefix for a variant, because the first section has taken the usual one.
     pub(super) endpoint: &'a str,
 }
 
@@ -85,7 +92,8 @@ struct LongList<'a, 't> {
 type RenderSection<'a, 't> = dyn Fn(&mut Table<'t>, PartNames<'_>, &[Arc<Rules>]) -> Vec<Rule> + 'a;
 
 impl<'t> LongList<'_, 't> {
-    /// Finds the sections by the chunks alone, so the policies of a section that another list has are not read.
+    /// Renders the whole list. It finds the sections from the chunks alone, so it need not read the policies of a section that another
+    /// list has too.
     fn whole(&self, table: &mut Table<'t>, chunks: &[Arc<Chunk>]) -> Vec<Rule> {
         let sizes = table.options.parts;
         let render = |table: &mut Table<'t>, chunks: &[Arc<Chunk>]| self.chunks(table, chunks);
@@ -95,19 +103,22 @@ impl<'t> LongList<'_, 't> {
             .collect()
     }
 
-    /// These chunks are one section, except with the small sizes of tests.
+    /// Renders the chunks of one section. With the small sizes of tests, they can be several sections.
     fn chunks(&self, table: &mut Table<'t>, chunks: &[Arc<Chunk>]) -> Vec<Rule> {
         let policies = Vec::from_iter(chunks.iter().flat_map(|chunk| chunk.policies()).cloned());
         let sections = table.options.parts.sections(&policies, |_| 1, |policy| policy.name_hash);
         sections.flat_map(|section| self.section(table, section)).collect()
     }
 
-    /// The first section that renders a piece under a name keeps it for all its pieces. Later ones are variants.
+    /// Renders one section, piece by piece. The first section that renders a piece takes the name for all its pieces, and later
+    /// sections with that name are variants.
     fn section(&self, table: &mut Table<'t>, section: &[Arc<Rules>]) -> Vec<Rule> {
         let LongList { list, list_use, owner, render } = *self;
-        // Many new policies become the first of their list, which must not rename a section.
+
+        // A new policy often becomes the first of its list. So the name of the first section does not depend on its first policy.
         let is_first = list.iter().next() == section.first();
         let name = if is_first { owner.tier.clone() } else { names::section(&owner.tier, &section[0].key) };
+
         let mut has_name = false;
         let mut render_piece = |table: &mut Table<'t>, piece: &[Arc<Rules>]| {
             has_name = has_name || table.sections.owners.insert(name.clone());
@@ -119,6 +130,7 @@ impl<'t> LongList<'_, 't> {
             let id = PieceId::Section { owner: names.owner.to_owned(), first, list_use: list_use.clone() };
             table.cached(id, piece, |table| render(table, names, piece))
         };
+
         separated(section, &table.structure.lists_by_selector)
             .into_iter()
             .flat_map(|piece| table.once(|all| &mut all.by_policies, piece, list_use, &mut render_piece))
@@ -132,7 +144,10 @@ fn separated<'a>(section: &'a [Arc<Rules>], lists: &BTreeMap<u32, usize>) -> Vec
         one.selector_hash == next.selector_hash
             || lists.get(&one.selector_hash) == lists.get(&next.selector_hash)
     });
-    let (mut pieces, mut start, mut end) = (Vec::new(), 0, 0);
+
+    // The short runs since the last long one reach from `start` to `end`.
+    let mut pieces = Vec::new();
+    let (mut start, mut end) = (0, 0);
     for run in runs {
         if run.len() * LONG_RUN_DIVISOR >= section.len() {
             pieces.extend([&section[start..end], run]);
@@ -140,6 +155,7 @@ fn separated<'a>(section: &'a [Arc<Rules>], lists: &BTreeMap<u32, usize>) -> Vec
         }
         end += run.len();
     }
+
     pieces.push(&section[start..]);
     pieces.retain(|piece| !piece.is_empty());
     pieces

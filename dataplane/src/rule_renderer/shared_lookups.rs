@@ -11,7 +11,7 @@
 //!  tcp dport 80                                  clear the bit
 //! ```
 //!
-//! The mask may have only three bits, so this is the bit of Pass. It has no meaning while the rules of a policy run.
+//! The operator may grant only three bits of the mark, so these rules borrow the Pass bit. It is free while the rules of a policy run.
 
 use crate::nft::{Expr, Family, Op, Rule, RuleLabel, Side};
 
@@ -30,8 +30,10 @@ pub(super) struct SetLookup {
 /// The kernel rules of one policy rule in one family, without the conditions that need several sets.
 pub(super) struct Combinations<'a> {
     pub(super) label: &'a RuleLabel,
-    /// Cheap matches that all alternatives have. Other packets need no lookup.
+    /// Cheap matches that all alternatives have, such as `tcp dport 80` above. Each rule that changes the bit begins with them, so
+    /// other packets need no lookup.
     pub(super) guard: Vec<Expr>,
+    /// The complete matches of each alternative.
     pub(super) matches: Vec<Vec<Expr>>,
     pub(super) action: &'a [Expr],
 }
@@ -50,6 +52,7 @@ impl Combinations<'_> {
         if lookups.is_empty() && checks.is_empty() {
             return self.deciding(&[]);
         }
+
         let (set, clear) = (Expr::set_mark(bit), Expr::clear_mark(bit));
         let (required, excluded): (Vec<&SetLookup>, Vec<&SetLookup>) =
             lookups.iter().partition(|lookup| lookup.op == Op::Eq);
@@ -57,6 +60,7 @@ impl Combinations<'_> {
             lookup.sets.iter().map(|name| self.changing([lookup.expr(Op::Eq, name)], change)).collect()
         };
 
+        // The first condition sets the bit. Each further one can only clear it.
         let mut checks = checks.iter();
         let mut first = match required.first() {
             Some(lookup) => [vec![self.changing([], &clear)], each_set(lookup, &set)].concat(),
@@ -68,6 +72,7 @@ impl Combinations<'_> {
         first.extend(checks.map(|check| self.changing([Expr::MarkSet(bit)], check)));
         first.extend(excluded.iter().flat_map(|lookup| each_set(lookup, &clear)));
 
+        // A second required lookup clears the bit if the address is in none of its sets.
         let deciding = self.deciding(&[Expr::MarkSet(bit), clear.clone()]);
         let mut rules = match required.get(1) {
             None => [first, deciding].concat(),
@@ -83,6 +88,7 @@ impl Combinations<'_> {
         rules
     }
 
+    /// The rules that run the action, one for each alternative.
     fn deciding(&self, before_action: &[Expr]) -> Vec<Rule> {
         let rule = |matches: &Vec<Expr>| {
             Rule::new(self.label.clone(), [matches, before_action, self.action].concat())
@@ -90,6 +96,7 @@ impl Combinations<'_> {
         self.matches.iter().map(rule).collect()
     }
 
+    /// A rule that only changes the bit, directly or through a jump.
     fn changing(&self, matches: impl IntoIterator<Item = Expr>, change: &Expr) -> Rule {
         let exprs = self.guard.iter().cloned().chain(matches).chain([change.clone()]);
         Rule::new(RuleLabel::Lookup(Some(Box::new(self.label.clone()))), exprs.collect())

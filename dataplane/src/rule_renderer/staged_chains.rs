@@ -4,7 +4,7 @@
 //! staged ones were enforced, but a rule that decides only returns, and the rules of staged policies that deny count the
 //! packet. So no verdict changes.
 //!
-//! The endpoint jumps to the chain of each tier in turn, because the kernel allows only 16 nested chains. Here, the bit of Pass
+//! The endpoint jumps to the chain of each tier in turn, because the kernel allows only 16 nested chains. Here, the Pass bit
 //! means that the packet is decided: it skips the later tiers, and leaves all parts of a long tier.
 
 use std::fmt::Display;
@@ -27,11 +27,11 @@ use crate::rule_renderer::{Table, names};
 pub(super) struct Staged {
     /// In the order of their tiers.
     pub(super) chains: Vec<String>,
-    /// Then the bit must be clear before them, and may be set afterwards.
+    /// Whether the chains use the Pass bit. Then the caller must clear it before them and after them.
     pub(super) uses_pass_bit: bool,
 }
 
-/// Adds these chains. `None` without staged policies.
+/// Adds the chains that count for an endpoint in one stage. `None` if no staged policy has an effect there.
 pub(super) fn render<'a>(
     table: &mut Table<'a>,
     stage: Stage,
@@ -43,21 +43,27 @@ pub(super) fn render<'a>(
     let tiers = endpoint.staged.get(&info.policies).into_iter().flatten();
     let tiers: Vec<&EndpointTier> = tiers.filter(applies).collect();
     if !tiers.is_empty() {
+        // Endpoints with the same long lists share their chains.
         let known = table.staged.iter().find(|(of, known, _)| *of == stage && *known == tiers);
         return known
             .map(|(.., staged)| staged.clone())
             .or_else(|| Some(tier_chains(table, stage, key, tiers)));
     }
+
+    // No policy is left for this direction. If that is because a staged policy replaces one, the profiles would decide, and each packet
+    // that they do not match would be denied because of the staged policy.
     let replacing =
         endpoint.replacing.get(&info.direction()).filter(|_| info.end == AtTheEnd::TiersAndProfiles)?;
     let mut chain = TierChain { direction: info.direction(), is_last: true, rules: Vec::new() };
     chain.profiles(table, &endpoint.profiles);
     replacing.iter().for_each(|key| chain.count(key, &Purpose::NoRuleMatched));
+
     let name = names::staged(stage, key, 0);
     table.add_chain(&name, Chain::new(chain.rules).with_interim(Interim::Empty));
     Some(Staged { chains: vec![name], uses_pass_bit: false })
 }
 
+/// Adds one chain for each tier.
 fn tier_chains<'a>(
     table: &mut Table<'a>,
     stage: Stage,
@@ -65,7 +71,9 @@ fn tier_chains<'a>(
     tiers: Vec<&'a EndpointTier>,
 ) -> Staged {
     let info = stage.info();
-    let (mut chains, mut is_divided) = (Vec::new(), false);
+
+    let mut chains = Vec::new();
+    let mut is_divided = false;
     for (index, tier) in tiers.iter().enumerate() {
         let is_last = index + 1 == tiers.len();
         let mut chain = TierChain { direction: info.direction(), is_last, rules: Vec::new() };
@@ -80,12 +88,14 @@ fn tier_chains<'a>(
                 .flat_map(|rule| chain.rule(table, rule, ItemPlace::Owner))
                 .collect();
         }
+
         if tier.denies_at_the_end(&info) {
             chain.deny_at_the_end(table, tier);
         }
         table.add_chain(&name, Chain::new(chain.rules).with_interim(Interim::Empty));
         chains.push(name);
     }
+
     let staged = Staged { chains, uses_pass_bit: is_divided || tiers.len() > 1 };
     table.staged.extend(is_divided.then(|| (stage, tiers, staged.clone())));
     staged
@@ -103,6 +113,7 @@ struct TierChain {
 }
 
 impl TierChain {
+    /// The rules of these policies that can decide about a packet, which are all but the Log rules.
     fn deciding<'a>(
         &self,
         policies: impl Iterator<Item = &'a Arc<Rules>>,
@@ -113,6 +124,7 @@ impl TierChain {
         })
     }
 
+    /// Whether the list has enough rules to be divided into parts. It stops counting at that number.
     fn is_long(&self, table: &Table<'_>, list: &PolicyList) -> bool {
         (1..).zip(self.deciding(list.iter())).any(|(count, _)| table.options.parts.divides(count))
     }
@@ -139,7 +151,8 @@ impl TierChain {
 
     fn item<'a>(&self, of @ (policy, index): RuleOf<'a>) -> Item<'a> {
         let rule = &policy.rules(self.direction)[index];
-        // Only a decided packet can leave all parts.
+        // A packet leaves all parts only if it counts as decided. A Pass rule before a further tier decides nothing, so it
+        // cannot be in a part.
         let stays = rule.action == Action::Pass && !self.is_last;
         Item {
             name: item_name(of),
@@ -148,6 +161,8 @@ impl TierChain {
         }
     }
 
+    /// The kernel rules for one rule. They count the packet if a staged policy denies it, and mark it as decided if later rules must be
+    /// skipped.
     fn rule(&self, table: &mut Table<'_>, (policy, index): RuleOf<'_>, place: ItemPlace) -> Vec<Rule> {
         let rule = &policy.rules(self.direction)[index];
         let mut action =
@@ -159,7 +174,7 @@ impl TierChain {
         kernel_rules(table, rule, &self.label(&policy.key, &index), &action)
     }
 
-    /// What a profile decides is not the effect of a staged policy.
+    /// Adds rules that return for the packets that a profile allows or denies, because no staged policy is the cause of that verdict.
     fn profiles(&mut self, table: &mut Table<'_>, profiles: &[ProfileRef]) {
         for rule in
             profiles.iter().filter_map(ProfileRef::rules).flat_map(|rules| rules.rules(self.direction))
@@ -170,7 +185,8 @@ impl TierChain {
         }
     }
 
-    /// If all policies of the tier are staged, the end of the tier denies a packet only because of them.
+    /// Adds the end of a tier that denies by default. If all its policies are staged, it denies a packet only because of them, so the
+    /// packet counts for each.
     fn deny_at_the_end(&mut self, table: &Table<'_>, tier: &EndpointTier) {
         let policies = tier.policies(self.direction);
         if policies.iter().all(|policy| policy.is_staged()) {
@@ -198,6 +214,7 @@ fn item_name((policy, index): RuleOf<'_>) -> String {
     format!("{} rule {index}", words::object(&policy.key))
 }
 
+/// Marks a packet as decided.
 fn decided(table: &Table<'_>) -> Expr {
     Expr::set_mark(table.structure.settings.marks.pass)
 }

@@ -7,7 +7,7 @@
 //!  the rules of the stored policy
 //! ```
 //!
-//! Every base chain begins with such a rule. The members of the set expire, so the kernel returns to the stored policy
+//! Every base chain begins with such a rule, the *switch*. The members of the set expire, so the kernel returns to the stored policy
 //! without any process. Each of the two rulesets clears and reads the packet marks only in its own stages. A packet
 //! that is between two stages at the moment of a switch can meet both, as with every other change of policy.
 
@@ -37,10 +37,12 @@ pub(crate) fn obstacle(stored: &Settings, trial: &Settings) -> Option<String> {
 
 /// One table with both rulesets. All names in `trial` begin with [`PREFIX`].
 ///
-/// The trial uses the lists of networks that `stored` has too, except for those in `own`.
+/// Lists of networks can be large, so the trial uses the set of `stored` if that has one with the same name. `own` names the
+/// exceptions, of which the trial keeps its own copy.
 pub(crate) fn beside(stored: &Ruleset, trial: &Ruleset, own: &BTreeSet<String>) -> Ruleset {
     let mut both = stored.clone();
     both.sets.insert(SWITCH.to_owned(), Set::timed(SetKind::Families));
+
     let is_common = |name: &str| {
         let stored_name = name.trim_start_matches(PREFIX);
         names::is_network_list(stored_name) && stored.sets.contains_key(stored_name) && !own.contains(name)
@@ -48,12 +50,15 @@ pub(crate) fn beside(stored: &Ruleset, trial: &Ruleset, own: &BTreeSet<String>) 
     both.sets.extend(trial.sets.clone().into_iter().filter(|(name, _)| !is_common(name)));
     both.maps.extend(trial.maps.clone());
     both.unions.extend(trial.unions.clone());
+
     for (name, chain) in &trial.chains {
         let mut rules = chain.rules.to_vec();
         let used = rules.iter_mut().flat_map(Rule::exprs_mut).filter_map(Expr::used_name);
         used.filter(|name| is_common(name)).for_each(|name| name.replace_range(..PREFIX.len(), ""));
         both.chains.insert(name.clone(), Chain::new(rules).with_interim(chain.interim));
     }
+
+    // Each stage that either ruleset has gets a base chain with the switch. The trial's own base chains have become regular chains.
     let hooks = |ruleset: &Ruleset, prefix: &str| -> BTreeMap<String, Hook> {
         let hook =
             |(name, chain): (&String, &Chain)| Some((name.strip_prefix(prefix)?.to_owned(), chain.hook?));
@@ -101,6 +106,7 @@ pub(crate) fn remove(table: &mut Actual) {
         if has_switch {
             chain.rules.remove(place);
         }
+
         // Only the trial has this stage.
         let is_unused = has_switch && chain.rules.len() == place;
         !is_unused && !name.starts_with(PREFIX)

@@ -16,9 +16,9 @@ use crate::rule_renderer::{samples, trial_rules};
 /// The policies in the kernel.
 #[derive(Clone, Debug, Default)]
 pub struct RuleNames {
-    /// Those of the trial, and then the stored ones.
+    /// The policy of the trial, if there is one, and then the stored policy.
     structures: Vec<Arc<Structure>>,
-    /// The policies of each, sorted by key. They are sorted at their first use.
+    /// The policies and profiles of each structure, sorted by key. They are sorted at their first use.
     sorted: Arc<OnceLock<Vec<Vec<Arc<Rules>>>>>,
 }
 
@@ -102,7 +102,7 @@ impl RuleNames {
 }
 
 impl Count {
-    /// The number of all rules with its label, as samples have it.
+    /// The number by which samples name the rules with this label.
     pub fn id(&self) -> u32 {
         samples::id(&self.label)
     }

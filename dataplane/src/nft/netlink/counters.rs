@@ -50,8 +50,10 @@ pub struct Counters {
     table: String,
     netlink: Netlink,
     announcements: OwnedFd,
-    /// The values by handle and fingerprint: those of the last listing, and those that it did not have any more.
-    values: [BTreeMap<(u64, u64), u64>; 2],
+    /// The values in the last listing, by handle and fingerprint.
+    listed: BTreeMap<(u64, u64), u64>,
+    /// The earlier values of the rules that were missing in that listing. The announcement of their deletion can still arrive.
+    missing: BTreeMap<(u64, u64), u64>,
 }
 
 impl Counters {
@@ -63,40 +65,37 @@ impl Counters {
             table: table.to_owned(),
             netlink: Netlink::open()?,
             announcements,
-            values: Default::default(),
+            listed: BTreeMap::new(),
+            missing: BTreeMap::new(),
         })
     }
 
     /// All rules with a counter, and those that were deleted since the last call. The first call has their whole values.
     pub fn read(&mut self) -> io::Result<Vec<Count>> {
         let mut counts = Vec::new();
-        let each = |message: Message<'_>| {
-            counts.extend(
-                Some(message)
-                    .filter(|message| message.kind == DELETED_RULE)
-                    .and_then(|rule| count(&self.table, &rule)),
-            )
-        };
-        read_waiting(&self.announcements, self.netlink.tables.socket().parts().1, READ_MAX, each);
+        read_waiting(&self.announcements, self.netlink.tables.socket().parts().1, READ_MAX, |message| {
+            if message.kind == DELETED_RULE {
+                counts.extend(count(&self.table, &message));
+            }
+        });
         for deleted in &mut counts {
-            let before = self
-                .values
-                .iter_mut()
-                .find_map(|values| values.remove(&(deleted.handle, deleted.fingerprint)));
+            let key = (deleted.handle, deleted.fingerprint);
+            let before = self.listed.remove(&key).or_else(|| self.missing.remove(&key));
             deleted.packets = since(before, deleted.packets);
         }
+
         let listed = self.netlink.tables.dump(
             GET_RULE,
             |request| name_table(request, &self.table),
             |rule| count(&self.table, &rule),
         )?;
-        // A rule that was deleted a moment ago is announced to the next call.
-        self.values = [BTreeMap::new(), std::mem::take(&mut self.values[0])];
+        self.missing = std::mem::take(&mut self.listed);
         for rule in listed {
             let key = (rule.handle, rule.fingerprint);
-            self.values[0].insert(key, rule.packets);
-            counts.push(Count { packets: since(self.values[1].remove(&key), rule.packets), ..rule });
+            self.listed.insert(key, rule.packets);
+            counts.push(Count { packets: since(self.missing.remove(&key), rule.packets), ..rule });
         }
+
         // These counters belong to no policy.
         counts.retain(|count| !count.chain.starts_with(WATCH));
         Ok(counts)
@@ -119,11 +118,12 @@ impl Netlink {
     }
 }
 
-/// A smaller value was reset.
+/// The packets since the value `before`. A counter that has become smaller was reset, so its whole value is new.
 fn since(before: Option<u64>, now: u64) -> u64 {
     now.checked_sub(before.unwrap_or(0)).unwrap_or(now)
 }
 
+/// Reads a rule of our table, with the whole value of its counter. `None` for a rule without a counter or without a label.
 fn count(table: &str, rule: &Message<'_>) -> Option<Count> {
     let named = |name: &'static [u8]| {
         let expressions = attributes(rule.attribute(RULE_EXPRESSIONS).unwrap_or_default());
@@ -132,6 +132,7 @@ fn count(table: &str, rule: &Message<'_>) -> Option<Count> {
                 .filter(|_| attribute(expression, EXPRESSION_NAME) == Some(name))
         })
     };
+
     let counter = named(b"counter\0").next()?;
     let comment = comment(rule).filter(|_| {
         rule.payload.first() == Some(&INET) && rule.attribute(TABLE_NAME).map(text).as_deref() == Some(table)

@@ -1,4 +1,5 @@
-//! Receives the packets of `Expr::Hold` and `Expr::Copy`. The numbers are those of `nfnetlink_queue.h` and `nfnetlink_log.h`.
+//! Receives DNS responses from the kernel in two ways. `Expr::Hold` queues a packet until the node accepts it, and `Expr::Copy` only
+//! sends a copy. The numbers are those of `nfnetlink_queue.h` and `nfnetlink_log.h`.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};

@@ -1,6 +1,7 @@
-//! Reads what identifies each rule of a table.
+//! Reads the handles of rules, by which the node notices that another process has changed a rule.
 //!
-//! `nft replace rule` keeps the handle and can keep the comment, so a hash of the expressions is added to the handle.
+//! The kernel gives each new rule a new handle. But `nft replace rule` keeps the handle and can keep the comment, so this file adds a
+//! hash of the expressions to the upper bits of each handle.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -36,6 +37,7 @@ impl Netlink {
     }
 }
 
+/// The chain of a rule, and its handle with the hash.
 pub(super) fn rule_handle(answer: &Message<'_>) -> Option<(String, u64)> {
     if answer.kind != NEW_RULE {
         return None;
@@ -44,7 +46,8 @@ pub(super) fn rule_handle(answer: &Message<'_>) -> Option<(String, u64)> {
     Some((text(answer.attribute(RULE_CHAIN)?), hash << 32 ^ be64(answer.attribute(RULE_HANDLE)?)?))
 }
 
-/// Leaves out what differs between two listings: counters, and the empty attributes that align others.
+/// Hashes the expressions of a rule. It leaves out what differs between two listings: counters, and the empty attributes that align
+/// others.
 fn hash(expressions: &[u8]) -> u64 {
     let mut hasher = DefaultHasher::new();
     for (_, expression) in attributes(expressions) {

@@ -35,7 +35,7 @@ const JUMP: i32 = -3;
 const GOTO: i32 = -4;
 const RETURN: i32 = -5;
 
-/// An address in a set, and whether a member begins there. Otherwise one has ended before it.
+/// A boundary in an interval set: an address, and whether a member begins there. Otherwise a member has ended just before it.
 type Edge = (IpAddr, bool);
 
 /// A member with the key `PacketKey::Translation`.
@@ -61,6 +61,7 @@ impl Netlink {
         if sets.iter().any(|(_, flags)| flags & DYNAMIC != 0) {
             return Ok(true);
         }
+
         let mut members = 0;
         for (set, _) in sets {
             self.each_element(table, &set, |element| members += usize::from(flags(element) != INTERVAL_END))?;
@@ -118,6 +119,7 @@ impl Netlink {
         Ok(self.parsed(table, name, parse)?.map(Elements::from_iter))
     }
 
+    /// The parsed elements of a set or map. `None` if `parse` fails for one of them.
     fn parsed<T: PartialEq>(
         &self,
         table: &str,
@@ -156,7 +158,7 @@ fn key(element: &[u8]) -> Option<&[u8]> {
     attribute(attribute(element, ELEMENT_KEY)?, DATA_VALUE)
 }
 
-/// The kernel pads each part of a key to four bytes.
+/// Decodes the key of a member. The kernel pads each part of a key to four bytes.
 fn member(kind: SetKind, key: &[u8]) -> Option<Element> {
     match (kind, key) {
         (SetKind::Addresses(_), _) => ip_address(key).map(Element::address),
@@ -177,7 +179,7 @@ fn member(kind: SetKind, key: &[u8]) -> Option<Element> {
     }
 }
 
-/// The key has an address with its port at each end, and a port in the middle.
+/// Decodes a key of `PacketKey::Translation`. It has an address with its port at each end, and a port in the middle.
 fn translation(key: &[u8]) -> Option<Translation> {
     let with_port = |bytes: &[u8]| {
         let (address, &[high, low, _, _]) = bytes.split_last_chunk()?;
@@ -216,7 +218,8 @@ fn edge(element: &[u8]) -> Option<Edge> {
     Some((ip_address(key(element)?)?, flags(element) != INTERVAL_END))
 }
 
-/// A member that includes the last address of its family has no end, and nft adds an end before the first member.
+/// Turns the boundaries of an interval set into prefixes. `None` if an interval is no prefix. A member that includes the last address
+/// of its family has no end, and nft adds an end before the first member.
 fn prefixes(mut edges: Vec<Edge>) -> Option<Elements> {
     edges.sort_unstable();
     let number = |address: IpAddr| match address {

@@ -122,6 +122,8 @@ impl Netlink {
             return Err(io::Error::from(io::ErrorKind::FileTooLarge).into());
         }
         socket.send_batch(&batch.bytes, batch.last)?;
+
+        // The kernel answers each message that it refuses, and acknowledges the last one. The first error is the cause.
         let mut refused = None;
         loop {
             let answered = socket.receive(|answer| {

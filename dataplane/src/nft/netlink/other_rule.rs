@@ -1,4 +1,4 @@
-//! What a rule of another table has to do with drops.
+//! Reads from a rule of another table what `foreign_drops` needs: whether it drops packets, where it jumps, and whether it is a ban.
 
 use appliance_host::netlink::wire::{Message, be64, text};
 use appliance_host::nf_tables::{Expression, Loaded, MatchKind, Operator, RULE_CHAIN, docker_matches};
@@ -68,8 +68,10 @@ fn verdict_map(expression: &Expression) -> Option<String> {
     Some(set.clone())
 }
 
-/// A network or a negated address does not count, because it can stand for all clients of a service.
+/// Whether a rule applies only to single source addresses, to a set of them, or to the packets beyond a rate. A network or a negated
+/// address does not count, because it can stand for all clients of a service.
 fn picks_clients(rule: &[Expression]) -> bool {
+    // A condition is a load, an optional mask and a comparison. These two variables remember the first two steps.
     let mut has_source = false;
     let mut is_masked = false;
 
@@ -103,6 +105,7 @@ fn picks_clients(rule: &[Expression]) -> bool {
     })
 }
 
+/// Whether this is the source address of an IPv4 or IPv6 header.
 fn is_whole_source(value: Loaded) -> bool {
     matches!(value, Loaded::Network { offset: 12, length: 4 } | Loaded::Network { offset: 8, length: 16 })
 }

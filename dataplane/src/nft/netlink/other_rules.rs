@@ -29,10 +29,11 @@ const FINGERPRINT_REUSE: u32 = 50;
 /// A socket for queries about other tables. Each table is named with its family, as in `ip filter`.
 pub struct OtherRules {
     tables: NfTables,
-    fingerprints: BTreeMap<String, Fingerprint>,
+    /// The results of [`OtherRules::fingerprint`], by table.
+    fingerprints: BTreeMap<String, TableFingerprint>,
 }
 
-struct Fingerprint {
+struct TableFingerprint {
     value: u64,
     /// The generation of the ruleset to which it belongs.
     generation: u32,
@@ -100,7 +101,7 @@ impl OtherRules {
 
         let value = hasher.finish();
         let reused_until = start + start.elapsed() * FINGERPRINT_REUSE;
-        self.fingerprints.insert(drop.table.clone(), Fingerprint { value, generation, reused_until });
+        self.fingerprints.insert(drop.table.clone(), TableFingerprint { value, generation, reused_until });
         Ok(value)
     }
 

@@ -1,4 +1,4 @@
-//! Writes the rule of `Expr::Hold`.
+//! Writes the rule of `Expr::Hold`, which queues DNS responses for the node.
 //!
 //! Some kernels lack the statement `queue`, but have the target `NFQUEUE` of iptables, which nft cannot write. So the node writes
 //! both forms by netlink.
@@ -6,19 +6,16 @@
 use std::sync::OnceLock;
 
 use appliance_host::netlink::wire::{NLM_F_ACK, NLM_F_CREATE, NLM_F_REQUEST, Writer};
-use appliance_host::nf_tables::{INET, NEW_RULE, RULE_CHAIN, SUBSYSTEM};
+use appliance_host::nf_tables::{CHAIN_NAME, INET, NEW_RULE, RULE_CHAIN, RULE_EXPRESSIONS, SUBSYSTEM};
 
 use crate::nft::netlink::elements::{BATCH_BEGIN, BATCH_END, Batch};
+use crate::nft::netlink::handles::{EXPRESSION_DATA, EXPRESSION_NAME};
 use crate::nft::netlink::{NEW_TABLE, Netlink, NetlinkError, RULE_USER_DATA, TABLE_NAME};
 use crate::nft::ruleset::DNS_QUEUE;
 
 // Constants of the kernel, from `nf_tables.h` and `nf_tables_compat.h`.
 const NEW_CHAIN: u16 = SUBSYSTEM << 8 | 3;
-const CHAIN_NAME: u16 = 3;
-const RULE_EXPRESSIONS: u16 = 4;
 const LIST_ELEMENT: u16 = 1;
-const EXPRESSION_NAME: u16 = 1;
-const EXPRESSION_DATA: u16 = 2;
 const QUEUE_NUMBER: u16 = 1;
 const QUEUE_FLAGS: u16 = 3;
 const TARGET_NAME: u16 = 1;
@@ -31,6 +28,7 @@ const BYPASS: u16 = 1;
 /// The table and the chain of a transaction that is never committed.
 const PROBE: &str = "appliance-probe";
 
+/// The two ways to write the rule: with the statement `queue`, or with the target `NFQUEUE`.
 #[derive(Clone, Copy)]
 enum Form {
     Statement,
@@ -60,14 +58,14 @@ impl Netlink {
         self.commit(|first| {
             let mut writer = Writer::default();
             batch_message(&mut writer, BATCH_BEGIN, first);
-            rule(&mut writer, first + 1, form, Place { table, chain }, comment);
+            rule(&mut writer, first + 1, form, table, chain, comment);
             batch_message(&mut writer, BATCH_END, first + 1);
             Batch { bytes: writer.bytes().to_vec(), first, last: first + 1, sets: Vec::new() }
         })
     }
 }
 
-/// The kernel checks a batch without an end, and discards it.
+/// A batch that tries one form in a new table. It has no end message, so the kernel checks it and then discards it.
 fn probe(form: Form, first: u32) -> Batch {
     let mut writer = Writer::default();
     batch_message(&mut writer, BATCH_BEGIN, first);
@@ -80,7 +78,7 @@ fn probe(form: Form, first: u32) -> Batch {
         }
         writer.end_message(message);
     }
-    rule(&mut writer, first + 3, form, Place { table: PROBE, chain: PROBE }, PROBE);
+    rule(&mut writer, first + 3, form, PROBE, PROBE, PROBE);
     Batch { bytes: writer.bytes().to_vec(), first, last: first + 3, sets: Vec::new() }
 }
 
@@ -90,16 +88,11 @@ fn batch_message(writer: &mut Writer, kind: u16, sequence: u32) {
     writer.end_message(message);
 }
 
-struct Place<'a> {
-    table: &'a str,
-    chain: &'a str,
-}
-
-fn rule(writer: &mut Writer, sequence: u32, form: Form, place: Place<'_>, comment: &str) {
+fn rule(writer: &mut Writer, sequence: u32, form: Form, table: &str, chain: &str, comment: &str) {
     let message = writer.message(NEW_RULE, NLM_F_REQUEST | NLM_F_CREATE | NLM_F_ACK, sequence);
     writer.nfgen(INET, 0);
-    writer.text(TABLE_NAME, place.table);
-    writer.text(RULE_CHAIN, place.chain);
+    writer.text(TABLE_NAME, table);
+    writer.text(RULE_CHAIN, chain);
     let expressions = writer.nest(RULE_EXPRESSIONS);
     let element = writer.nest(LIST_ELEMENT);
     expression(writer, form);

@@ -1,4 +1,4 @@
-//! Receives the packets of `Expr::Sample`. The numbers are those of `nfnetlink_log.h`.
+//! Receives the samples of packets that rules with `Expr::Sample` send through NFLOG. The numbers are those of `nfnetlink_log.h`.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};

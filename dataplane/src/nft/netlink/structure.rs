@@ -1,6 +1,7 @@
 //! Lists the chains, rules, sets and maps of a table, without members.
 //!
-//! nft begins its listing again after each commit of any process, so beside a busy table it never ends for a large policy.
+//! nft cannot do this reliably: it restarts its listing after each commit of any process. So it never finishes listing a large policy
+//! while another table keeps changing.
 
 use std::io;
 
@@ -98,7 +99,8 @@ impl Netlink {
         Ok(Some(actual))
     }
 
-    /// The kernel ignores the name of the table in a request for chains.
+    /// Lists the objects of one kind in a table. It filters the result, because the kernel ignores the name of the table in a request
+    /// for chains.
     fn dump_table<T: PartialEq>(
         &self,
         kind: u16,
