@@ -125,40 +125,22 @@ impl Reporter {
 
     /// Reports the limits that do not count further sources.
     pub(crate) fn full_limits(&mut self, gaps: Vec<Gap>) {
-        if self.report.full_limits == gaps {
-            return;
-        }
-        warn_of_new(&gaps, &self.report.full_limits);
-        self.report.full_limits = gaps;
-        self.publish();
+        self.set_gaps(|report| &mut report.full_limits, gaps);
     }
 
     /// Reports why rules by name do not follow DNS.
     pub(crate) fn dns_problems(&mut self, gaps: Vec<Gap>) {
-        if self.report.dns_problems != gaps {
-            warn_of_new(&gaps, &self.report.dns_problems);
-            self.report.dns_problems = gaps;
-            self.publish();
-        }
+        self.set_gaps(|report| &mut report.dns_problems, gaps);
     }
 
     /// Reports why iptables cannot be changed for `--past-docker`.
     pub(crate) fn docker_problems(&mut self, gaps: Vec<Gap>) {
-        if self.report.docker_problems != gaps {
-            warn_of_new(&gaps, &self.report.docker_problems);
-            self.report.docker_problems = gaps;
-            self.publish();
-        }
+        self.set_gaps(|report| &mut report.docker_problems, gaps);
     }
 
     /// Reports why the next boot would load older rules.
     pub(crate) fn check_saves(&mut self) {
-        let gaps = self.boot_folders.gaps();
-        if self.report.save_problems != gaps {
-            warn_of_new(&gaps, &self.report.save_problems);
-            self.report.save_problems = gaps;
-            self.publish();
-        }
+        self.set_gaps(|report| &mut report.save_problems, self.boot_folders.gaps());
     }
 
     /// Reports the last trial.
@@ -211,6 +193,20 @@ impl Reporter {
         self.publish();
     }
 
+    /// Replaces one list of problems in the report, and logs the new ones.
+    fn set_gaps(&mut self, list: fn(&mut Report) -> &mut Vec<Gap>, gaps: Vec<Gap>) {
+        let reported = list(&mut self.report);
+        if *reported == gaps {
+            return;
+        }
+
+        for gap in gaps.iter().filter(|gap| !reported.contains(gap)) {
+            tracing::warn!("{}", gap.message);
+        }
+        *reported = gaps;
+        self.publish();
+    }
+
     fn add_quarantined(&mut self, key: &ResourceKey, reason: &str) {
         let reason =
             format!("the kernel refused its policy, so everything except failsafe ports is denied: {reason}");
@@ -227,6 +223,7 @@ impl Reporter {
         self.report.refusals.push(Refusal { kind, name, reason });
     }
 
+    /// Sends the report if it has changed. The state of a host that is disarmed, too old or held replaces the usual one.
     fn publish(&self) {
         let report = match &self.disarmed_until {
             Some(until) => Cow::Owned(Report {
@@ -253,11 +250,5 @@ impl Reporter {
             }
             changed
         });
-    }
-}
-
-fn warn_of_new(gaps: &[Gap], reported: &[Gap]) {
-    for gap in gaps.iter().filter(|gap| !reported.contains(gap)) {
-        tracing::warn!("{}", gap.message);
     }
 }

@@ -1,4 +1,4 @@
-//! The settings with which the kernel forwards IPv4, and who has made them.
+//! Reads the settings with which the kernel forwards packets, and switches IPv4 forwarding on and off for NAT.
 //!
 //! The node never changes `ip_forward`, so that setting always shows what the administrator or a program such as Docker wants. For NAT,
 //! it sets the flag of single interfaces, together with their `tag`, a number that the kernel keeps for any use. The tag ends with the
@@ -50,7 +50,7 @@ pub fn is_on_for_ipv6() -> bool {
 pub struct BridgeSettings(Option<BridgeFilter>);
 
 impl BridgeSettings {
-    /// No event announces a change of them.
+    /// Reads the settings from `/proc`. The kernel announces no change of them.
     pub fn read() -> BridgeSettings {
         let setting =
             |name| Some(fs::read_to_string(format!("/proc/sys/net/bridge/{name}")).ok()?.trim() != "0");
@@ -87,7 +87,7 @@ pub fn filters_any_bridge(all: &interfaces::Interfaces) -> bool {
     bridges.any(|bridge| settings.filter(bridge.bridge_options) != BridgeFilter::default())
 }
 
-/// The setting of one interface. Once `ip_forward` is set, each flag belongs to whoever has set it.
+/// The setting of one interface. While `ip_forward` is set, no interface counts as switched on by the node.
 pub fn of(interface: &str) -> Forwarding {
     if number("ipv4", interface, "forwarding") == 0 {
         Forwarding::Off

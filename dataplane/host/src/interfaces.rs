@@ -77,6 +77,7 @@ const LIST_ATTEMPTS: usize = 5;
 const LIST_INTERVAL: Duration = Duration::from_millis(100);
 /// Events that one call of `changed` reads, in case the interfaces change without end.
 const EVENTS_MAX: usize = 10_000;
+
 const NEW_LINK: u16 = 16;
 const GET_LINK: u16 = 18;
 const NEW_ADDRESS: u16 = 20;
@@ -85,6 +86,7 @@ const GET_ADDRESS: u16 = 22;
 const LINK_BYTES: usize = 16;
 /// `struct ifaddrmsg`.
 const ADDRESS_BYTES: usize = 8;
+
 const LINK_ADDRESS: u16 = 1;
 const LINK_NAME: u16 = 3;
 const LINK_LOWER: u16 = 5;
@@ -113,9 +115,11 @@ const WITH_PORTS: [&str; 4] = ["bridge", "bond", "team", "vrf"];
 const STACKED: [&str; 5] = ["macvlan", "macvtap", "ipvlan", "ipvtap", "macsec"];
 /// Kinds of interfaces that use the hardware address of another one.
 const WITHOUT_OWN_ADDRESS: [&str; 7] = ["bridge", "bond", "team", "vlan", "ipvlan", "ipvtap", "macsec"];
+
 const ADDRESS: u16 = 1;
 /// The local address, if `ADDRESS` is the one of the peer.
 const LOCAL: u16 = 2;
+
 const IFF_UP: u32 = 1;
 const OPERSTATE_UNKNOWN: u8 = 0;
 const OPERSTATE_UP: u8 = 6;
@@ -235,6 +239,8 @@ fn add(links: &mut Links, message: &Message<'_>) {
 fn with_names(mut links: Links) -> Interfaces {
     let names: BTreeMap<u32, String> =
         links.iter().map(|(index, link)| (*index, link.name.clone())).collect();
+
+    // A hardware address that several interfaces have identifies none of them.
     let mut users: BTreeMap<String, usize> = BTreeMap::new();
     for hardware in links.values().filter_map(|link| link.interface.hardware.clone()) {
         *users.entry(hardware).or_default() += 1;
@@ -247,6 +253,7 @@ fn with_names(mut links: Links) -> Interfaces {
     links.into_values().map(|link| (link.name, link.interface)).collect()
 }
 
+/// Decodes a message about an interface into its index and its properties.
 fn link(payload: &[u8]) -> Option<(u32, Link)> {
     let number = |bytes: &[u8]| bytes.try_into().ok().map(u32::from_ne_bytes);
     let (index, flags) = (number(payload.get(4..8)?)?, number(payload.get(8..12)?)?);
@@ -256,12 +263,14 @@ fn link(payload: &[u8]) -> Option<(u32, Link)> {
             .and_then(|info| attribute(info, field))
             .is_some_and(|kind| kinds.contains(&text(kind).as_str()))
     };
+
     let state = find(LINK_OPERSTATE).and_then(|value| value.first().copied()).unwrap_or(OPERSTATE_UNKNOWN);
     let hardware = find(LINK_PERMANENT_ADDRESS).or_else(|| find(LINK_ADDRESS));
     let properties = find(LINK_PROPERTIES).into_iter().flat_map(attributes);
     let lower = if find(LINK_LOWER_NAMESPACE).is_none() { find(LINK_LOWER).and_then(number) } else { None };
     let data = find(LINK_INFO).and_then(|info| attribute(info, INFO_DATA)).unwrap_or_default();
     let has_option = |option| is_one_of(INFO_KIND, &["bridge"]) && attribute(data, option) == Some(&[1]);
+
     let interface = Interface {
         bridge_options: BridgeFilter {
             ipv4: has_option(BRIDGE_CALLS_IPTABLES),
@@ -279,12 +288,13 @@ fn link(payload: &[u8]) -> Option<(u32, Link)> {
             .collect(),
         ..Interface::default()
     };
+
     let port_of = find(LINK_MASTER).filter(|_| is_one_of(INFO_PORT_KIND, &WITH_PORTS)).and_then(number);
     let on_top_of = if is_one_of(INFO_KIND, &STACKED) { lower } else { None };
     Some((index, Link { name: text(find(LINK_NAME)?), interface, port_of, on_top_of }))
 }
 
-/// Tunnels have other hardware addresses, and `lo` has zeros.
+/// Formats an Ethernet address. `None` for the addresses of tunnels, which have other lengths, and for the zeros of `lo`.
 fn ethernet_address(bytes: &[u8]) -> Option<String> {
     let bytes = <[u8; 6]>::try_from(bytes).ok().filter(|bytes| *bytes != [0; 6])?;
     Some(bytes.map(|byte| format!("{byte:02x}")).join(":"))

@@ -1,4 +1,5 @@
-//! Runs the iptables programs of the host. A rule that nft writes into their table can make it unreadable for them, and so for Docker.
+//! Runs the iptables programs of the host. The node changes the tables of iptables only through them, because a rule that nft writes
+//! there can make a table unreadable for iptables, and so for Docker.
 
 use std::io;
 use std::net::IpAddr;

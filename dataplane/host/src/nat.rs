@@ -20,7 +20,7 @@ pub struct NatReader {
     netlink: NfTables,
     routes: Routes,
     known: Facts,
-    /// Whether a description has the `known` facts with the present routes.
+    /// Whether the last call of [`NatReader::describe`] is still right, because neither the tables nor the routes have changed.
     is_described: bool,
 }
 
@@ -58,8 +58,8 @@ impl NatReader {
         self.is_described = false;
     }
 
-    /// Updates a description that has the interfaces. Each call must get the same one. While neither the tables nor the routes
-    /// change, it returns false, and the work does not depend on their size.
+    /// Writes the facts about other tables into `network`, which must have its interfaces and be the same in each call. Returns whether
+    /// it has written anything. If neither the tables nor the routes have changed, it returns at once.
     pub(crate) fn describe(&mut self, network: &mut HostNetwork) -> io::Result<bool> {
         self.refresh().inspect_err(|_| self.is_described = false)?;
         if std::mem::replace(&mut self.is_described, true) {
@@ -108,7 +108,7 @@ impl NatReader {
 }
 
 impl Facts {
-    /// The node cannot read the rules of these tables.
+    /// Adds placeholders for the tables of iptables-legacy, because the node cannot read their rules here.
     fn add_legacy_tables(&mut self, family: Family, tables: &BTreeSet<String>) {
         if tables.contains("nat") {
             let conditions = vec![NatCondition::Family(family)];
@@ -122,7 +122,8 @@ impl Facts {
     }
 }
 
-/// NodeLocal DNSCache exempts the queries for its addresses from connection tracking, so no NAT rule sees them.
+/// Excludes the queries to Kubernetes' NodeLocal DNSCache from all NAT rules. The cache exempts them from connection tracking, so NAT
+/// never sees them.
 fn exempt_dns_cache(network: &mut HostNetwork) {
     let Some(cache) = network.interfaces.get(DNS_CACHE) else { return };
     let addresses = cache.addresses.iter().map(|net| IpNet::from(net.addr())).collect();

@@ -48,9 +48,11 @@ impl Routes {
         let [client_type, server_type] =
             [client, server].map(|end| self.route(end, None).ok().map(|route| route.r#type));
         let (is_sender, is_receiver) = (client_type == Some(LOCAL), server_type == Some(LOCAL));
+
         // Without a default route, the kernel finds no route to 255.255.255.255.
         let is_for_all =
             server.is_multicast() || server == Ipv4Addr::BROADCAST || server_type == Some(BROADCAST);
+
         // Routing rules can choose the interface by the address of this host.
         let arriving = (!is_sender).then(|| self.interface(client, is_receiver.then_some(server)));
         let leaves = !is_receiver && (is_sender || !is_for_all);
@@ -88,6 +90,7 @@ impl Routes {
             request.attribute(DESTINATION, &destination);
             from.into_iter().for_each(|from| request.attribute(SOURCE, &encode_address(from).1));
         };
+
         let mut found = None;
         self.netlink.ask(GET_ROUTE, 0, request, |answer| found = route(&answer))?;
         found.ok_or_else(|| io::ErrorKind::NetworkUnreachable.into())

@@ -81,6 +81,7 @@ impl Conntrack {
         let read = self.0.ask(GET_ENTRY, 0, identify, |found| {
             status = found.attribute(STATUS).and_then(be32).unwrap_or(0)
         });
+
         let seconds = if connection.is_tcp() { TCP_MARK_SECONDS } else { OTHER_MARK_SECONDS };
         let mark = |request: &mut Writer| {
             identify(request);
@@ -105,6 +106,7 @@ impl Conntrack {
     }
 }
 
+/// Writes the attributes that select one entry.
 fn identify(request: &mut Writer, connection: &Connection, entry: &Entry) {
     request.nfgen(encode_address(connection.client.ip()).0, 0);
     let tuple = request.nest(ORIGINAL_TUPLE);
@@ -113,6 +115,7 @@ fn identify(request: &mut Writer, connection: &Connection, entry: &Entry) {
     entry.zone.iter().for_each(|zone| request.attribute(ZONE, zone));
 }
 
+/// Decodes one entry.
 fn connection(message: &Message<'_>) -> Option<(Connection, Progress)> {
     let (original, reply) = (message.attribute(ORIGINAL_TUPLE)?, message.attribute(REPLY_TUPLE)?);
     let (protocol, status) = (attribute(original, TUPLE_PROTOCOL)?, be32(message.attribute(STATUS)?)?);
@@ -122,6 +125,7 @@ fn connection(message: &Message<'_>) -> Option<(Connection, Progress)> {
         [ICMP_TYPE, ICMP_CODE].map(|kinds| kinds.into_iter().find_map(|kind| byte(protocol, kind)));
     let labels =
         message.attribute(LABELS).and_then(<[u8]>::first_chunk).copied().map_or(0, u128::from_ne_bytes);
+
     let connection = Connection {
         client: end(original, SOURCE, SOURCE_PORT)?,
         server: end(original, DESTINATION, DESTINATION_PORT)?,
@@ -136,6 +140,7 @@ fn connection(message: &Message<'_>) -> Option<(Connection, Progress)> {
             is_of_nat: labels >> OF_NAT & 1 == 1,
         }),
     };
+
     let is_open = status & RELATED == 0
         && status & SEVERED_MASK != SEVERED
         && byte(tcp, TCP_STATE).is_none_or(|state| TCP_OPEN.contains(&state));
@@ -148,6 +153,7 @@ fn connection(message: &Message<'_>) -> Option<(Connection, Progress)> {
     Some((connection, progress))
 }
 
+/// The source or the destination of a tuple, depending on the given attributes.
 fn end(tuple: &[u8], [ipv4, ipv6]: [u16; 2], port: u16) -> Option<SocketAddr> {
     let addresses = attribute(tuple, TUPLE_ADDRESSES)?;
     let address = match attribute(addresses, ipv4) {

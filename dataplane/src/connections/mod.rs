@@ -70,9 +70,9 @@ impl Connections {
         matches: impl Fn(&Connection) -> bool,
     ) -> io::Result<usize> {
         let mut count = 0;
-        // The listing occupies its socket, so it needs another one than the marks.
+        // The listing occupies its socket until it ends, so it cannot share that socket with `sever`.
         for_each_open(&mut Conntrack::open()?, sockets, |connection, _| {
-            // The search for the client can need requests to the kernel.
+            // This check comes first, because the search for the client can need requests to the kernel.
             if !matches(&connection) && !matches(&connection.reversed()) {
                 return;
             }
@@ -91,9 +91,10 @@ impl Connections {
 
     /// The packets with which the client could open the connection again, the most probable one first.
     ///
-    /// A packet arrives where a sample has `seen` one, or else where the answers leave. The kernel is asked for that route, because
-    /// the description of a large router lacks most. With asymmetric routes, the packet arrives at another uplink, or at the
-    /// interface that has its destination.
+    /// Conntrack does not record the arriving interface, so the packets differ in that. The first choice is the interface at which a
+    /// sample has `seen` a packet. The next is the one at which the replies leave; the kernel is asked for that route, because
+    /// `network` lacks most routes of a large router. The others allow for asymmetric routes: another uplink, or the interface that
+    /// has the destination address.
     pub fn first_packets(
         &mut self,
         connection: &Connection,
@@ -102,17 +103,20 @@ impl Connections {
     ) -> io::Result<Vec<Packet>> {
         let Connection { client, server, final_server, .. } = *connection;
         let (from, to) = self.routes.interfaces(client.ip(), final_server.ip())?;
+
         // Each interface has a route to link-local addresses.
         let on_link = |own: SocketAddr| match own.ip() {
             IpAddr::V6(address) if address.is_unicast_link_local() => network.interface_with(own.ip()),
             _ => None,
         };
         let to = to.as_deref().map(|routed| on_link(client).unwrap_or(routed));
+
         let translated_to = (final_server != server).then_some(final_server);
         let packet = |from: Option<&str>| Packet {
             translated_to,
             ..connection.message().first_packet(Path::between(from, to), client.ip(), server)
         };
+
         let Some(routed) = from.as_deref() else { return Ok(vec![packet(None)]) };
         let mut arrivals = Vec::from_iter(seen);
         if let Some(link) = on_link(server) {

@@ -77,7 +77,8 @@ impl NatChange<'_> {
         }
     }
 
-    /// A source can also come from an SNAT rule of the user, or stay because of IPsec. So only a change of our rules makes it wrong.
+    /// Whether a change of our rules gives the flow another source than it has. An unexpected source alone is not enough, because it
+    /// can come from an SNAT rule of the user, or stay because of IPsec.
     fn has_wrong_source(self, flow: &Connection, way: &Way<'_>, network: &HostNetwork) -> bool {
         let new_source = way.new_source(self.now, flow);
         if new_source == way.new_source(self.earlier, flow) && !self.earlier.is_empty() {
@@ -96,6 +97,7 @@ impl NatChange<'_> {
         expected != Some(source) && (source == flow.client.ip() || self.was_ours(flow, way))
     }
 
+    /// Whether the flow goes where this forward would send it.
     fn has_target(self, flow: &Connection, forward: &PortForward, network: &HostNetwork) -> bool {
         let target = flow.final_server;
         let port = forward.port.unwrap_or(flow.server.port());
@@ -108,7 +110,8 @@ impl NatChange<'_> {
         }
     }
 
-    /// An entry lacks the label if version 0.5.0 has made it, or if the kernel has no labels.
+    /// Whether one of our rules has translated or admitted the flow. Usually its conntrack label says so. An entry lacks that label if
+    /// version 0.5.0 has made it, or if the kernel has no labels.
     fn was_ours(self, flow: &Connection, way: &Way<'_>) -> bool {
         if flow.entry.as_ref().is_some_and(|entry| entry.is_of_nat) {
             return true;

@@ -1,19 +1,19 @@
-//! Remembers for which names in rules another name is the target of a CNAME record.
+//! Remembers the CNAME records that lead from a name in a rule to another name, its *target*.
 //!
-//! A cache such as systemd-resolved keeps the alias for longer than its addresses, and then asks only for the target. That response
-//! does not mention the name in the rule.
+//! For example, a rule allows `www.example.com`, which is an alias of `cdn.example.net`. A cache such as systemd-resolved keeps the
+//! alias for longer than the addresses, and then asks only for `cdn.example.net`. That response must count for the rule too.
 
 use std::sync::Arc;
 
 use crate::dns::recency::Recency;
 
-/// Upper limit for the pairs of a target and a name. The one that responses have not had for the longest time gives way.
+/// Upper limit for the pairs of a target and a name. Beyond it, the least recently seen pair is removed.
 const PAIRS_MAX: usize = 1_024;
 
-/// Upper limit for the names that one response is taken for. Held responses wait meanwhile.
+/// Upper limit for the names for which one response counts. It bounds the time for which other responses wait.
 const NAMES_MAX: usize = 16;
 
-/// The end of each pair of a target and a name.
+/// The time at which each pair of a target and a name expires.
 #[derive(Default)]
 pub(super) struct Aliases(Recency<(Arc<str>, Arc<str>), u32>);
 

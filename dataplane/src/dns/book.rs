@@ -1,4 +1,4 @@
-//! What responses have taught this host: the addresses for each list of patterns, and the names of recent addresses.
+//! Stores what this host has learned from DNS responses: the addresses of each list of patterns, and the names of recent addresses.
 //!
 //! Times are seconds of a clock that never jumps. Each change of a list is returned, and the caller brings it into the kernel.
 
@@ -14,16 +14,16 @@ use crate::dns::recency::Recency;
 use crate::dns::updates::MemberUpdate;
 use crate::policy::desired::Domains;
 
-/// Upper limit for the addresses of one list of patterns. The one that responses have not had for the longest time gives way.
+/// Upper limit for the addresses of one list. Beyond it, the least recently seen address is removed.
 const LIST_ADDRESSES_MAX: usize = 4_096;
 
-/// The same for all lists together. An address of the largest list gives way.
+/// The same for all lists together. Beyond it, the largest list loses an address.
 const ADDRESSES_MAX: usize = 32_768;
 
 /// Upper limit for the pairs of an address and a name that are kept to explain flows, and to fill new lists.
 const RECENT_MAX: usize = 8_192;
 
-/// Upper limit for those names at one address. It keeps each question short, during which held responses wait.
+/// Upper limit for those names at one address. It keeps queries of the book short, because held responses wait for its lock.
 const NAMES_MAX: usize = 16;
 
 /// A longer time to live counts as this one.
@@ -35,7 +35,7 @@ const GRACE_SECONDS: u32 = 3_600;
 /// A lookup that is older than this has probably not caused a new connection.
 const LOOKUP_SECONDS: u32 = 120;
 
-/// For so long after its end, a name still explains the denied connections to its address.
+/// How long after its end a name is still shown as the cause of denied connections to its address.
 const EXPLAINS_SECONDS: u32 = 7 * 86_400;
 
 /// Upper limit for the node's own queries whose responses are ignored, and for how long each is.
@@ -44,16 +44,18 @@ const HIDDEN_SECONDS: u32 = 10;
 
 #[derive(Default)]
 pub(super) struct Book {
-    /// By the id of their patterns.
+    /// The lists, by the id of their patterns.
     lists: BTreeMap<u64, List>,
+    /// The ids of the lists that contain each pattern.
     by_pattern: HashMap<String, Vec<u64>>,
     /// The sum of the members of all lists.
     addresses: usize,
+    /// The pairs of an address and a name in recent responses, also those that no list wants.
     recent: Recency<(IpAddr, Arc<str>), Seen>,
     aliases: Aliases,
-    /// The time of each query of the node that must teach nothing, by its id and name.
+    /// The time of each query of the node whose response is ignored, by its id and name.
     hidden: Recency<(u16, String), u32>,
-    /// How many addresses have given way before their end.
+    /// How many addresses were removed before their end because of a limit.
     pub(super) displaced: u64,
 }
 
@@ -65,6 +67,7 @@ struct List {
     has_adopted: bool,
 }
 
+/// When a response last had an address for a name, and the end of that address.
 #[derive(Clone, Copy)]
 struct Seen {
     at: u32,
@@ -72,7 +75,8 @@ struct Seen {
 }
 
 impl Book {
-    /// Continues with these lists. A new one begins with the addresses that programs may still have.
+    /// Replaces the lists. A new list begins with the addresses from earlier responses, because programs may still use them without a
+    /// new lookup.
     pub(super) fn set_lists(&mut self, wanted: &[Arc<Domains>], now: u32) {
         let mut earlier = std::mem::take(&mut self.lists);
         let mut new = BTreeSet::new();
@@ -91,8 +95,10 @@ impl Book {
         if new.is_empty() {
             return;
         }
+
+        // The names of some addresses are not known, as after a restart. But a list that matches all patterns of another list can
+        // take all its addresses.
         let mut known = Vec::new();
-        // The names of adopted addresses are not known, but a list with all patterns of another admits its addresses too.
         for narrow in earlier.values().chain(self.lists.values()).filter(|list| list.members.len() > 0) {
             for id in self.wider_lists(&narrow.domains, &new) {
                 let room = ADDRESSES_MAX.saturating_sub(known.len());
@@ -151,7 +157,7 @@ impl Book {
         updates
     }
 
-    /// The response to this query of the node will teach nothing.
+    /// Makes the book ignore the response to this query of the node.
     pub(super) fn hide_query(&mut self, id: u16, name: &str, now: u32) {
         self.hidden.insert((id, name.to_owned()), now);
         if self.hidden.len() > HIDDEN_MAX {
@@ -196,13 +202,15 @@ impl Book {
         }
     }
 
-    /// Compares a list with its sets in the kernel. The first time, it adopts their members, whose time to live is not known.
+    /// Compares a list with its sets in the kernel, and returns the corrections. The first comparison *adopts* unknown members, because
+    /// an earlier process has learned them. They get the longest time to live.
     pub(super) fn compare(&mut self, id: u64, in_kernel: &BTreeSet<IpAddr>, now: u32) -> Vec<MemberUpdate> {
         let Some(list) = self.lists.get_mut(&id) else { return Vec::new() };
         let adopts = !std::mem::replace(&mut list.has_adopted, true);
         let missing = list.members.iter().filter(|(address, _)| !in_kernel.contains(address));
         let mut updates: Vec<MemberUpdate> =
             missing.map(|(address, _)| MemberUpdate::Add { list: id, address: *address }).collect();
+
         let unknown: Vec<IpAddr> =
             in_kernel.iter().copied().filter(|address| list.members.get(address).is_none()).collect();
         for address in unknown {
@@ -309,12 +317,13 @@ impl Book {
             .collect()
     }
 
-    /// Adds an address to a list. Returns the removal of the one that has given way.
+    /// Adds an address to a list, or prolongs it. If that exceeds a limit, it returns the removal of another address.
     fn admit(&mut self, id: u64, address: IpAddr, end: u32) -> Option<MemberUpdate> {
         let list = self.lists.get_mut(&id)?;
         let known = list.members.get(&address).copied();
         list.members.insert(address, end.max(known.unwrap_or(0)));
         self.addresses += usize::from(known.is_none());
+
         let full = if list.members.len() > LIST_ADDRESSES_MAX {
             list
         } else if self.addresses > ADDRESSES_MAX {

@@ -1,6 +1,7 @@
-//! Follows the names of clients, as for dynamic DNS. No program of the host looks them up, so the node does it regularly.
+//! Keeps the addresses of the DNS names in incoming rules up to date, for example those of a client with dynamic DNS. No program of the
+//! host looks these names up, so the node does it regularly.
 //!
-//! An answer replaces the addresses of its family, also by none. A failure keeps them.
+//! A response replaces the addresses of its IP version, even if it has none. After a failure, the earlier addresses stay.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -32,7 +33,7 @@ const LOOKUPS_MAX: usize = 16;
 /// How long a change of policy waits for the first lookups of its names.
 const FIRST_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// So many failures in a row are reported. One is often a lost datagram.
+/// The number of failures in a row that is reported. A single one is often only a lost datagram.
 const FAILURES_REPORTED: u32 = 2;
 
 /// The result of looking up one name.
@@ -92,6 +93,7 @@ impl Follower {
         self.running.retain(|name, _| wanted.contains(name.as_str()));
         while self.tasks.try_join_next().is_some() {}
         self.addresses.retain(|name, _| wanted.contains(name.as_str()));
+
         let mut awaited = Vec::new();
         for name in wanted {
             if self.running.contains_key(name) {
@@ -109,6 +111,7 @@ impl Follower {
             }
         }
         self.names.set_followed(self.addresses.clone());
+
         let end = Instant::now() + FIRST_LOOKUP_TIMEOUT;
         while awaited.iter().any(|name| !self.running[*name].has_result)
             && let Ok(lookup) = timeout_at(end, self.next()).await
@@ -137,6 +140,7 @@ impl Follower {
         else {
             return;
         };
+
         let before = addresses.clone();
         let mut failure = None;
         for (family, result) in results {
@@ -151,6 +155,7 @@ impl Follower {
                 Err(_) => {}
             }
         }
+
         running.has_result = true;
         running.failures = if failure.is_some() { running.failures.saturating_add(1) } else { 0 };
         running.last_failure = failure.unwrap_or_default();
@@ -184,6 +189,7 @@ async fn repeat(name: String, permits: Arc<Semaphore>, lookups: mpsc::Sender<Loo
         let permit = permits.acquire().await;
         let results = lookup::both_families(&name, Visibility::Visible).await;
         drop(permit);
+
         let mut pause = INTERVAL_MAX;
         for (_, result) in &results {
             match result {
@@ -192,6 +198,7 @@ async fn repeat(name: String, permits: Arc<Semaphore>, lookups: mpsc::Sender<Loo
                 Err(_) => pause = INTERVAL_MIN,
             }
         }
+
         if lookups.send(Lookup { name: name.clone(), results }).await.is_err() {
             return;
         }

@@ -1,8 +1,8 @@
 //! The two threads that learn addresses from responses.
 //!
-//! The reader never waits for the store, for nft or for a disk, because programs wait for it. The keeper does the slow work: it compares
-//! the sets in the kernel with the book, and removes the addresses that have ended. The kernel never removes one, so they stay while the
-//! node is stopped.
+//! The *reader* receives the responses and adds their addresses. It never waits for the store, for nft or for a disk, because programs
+//! wait for it. The *keeper* does the slow work: it compares the sets in the kernel with the book, and removes the addresses that have
+//! ended. The kernel never removes one by itself, so they stay while the node is stopped.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -79,6 +79,7 @@ impl Learner {
         };
         let copied =
             CopiedPackets::open().inspect_err(|error| debug!("no copies of DNS responses: {error}")).ok();
+
         let reader = Reader {
             names: names.clone(),
             updates: Arc::clone(&updates),
@@ -93,6 +94,7 @@ impl Learner {
             netlink: Netlink::open()?,
             table: table.to_owned(),
         };
+
         let (sender, requests) = mpsc::sync_channel(1);
         thread::Builder::new().name("dns-keeper".to_owned()).spawn(move || keeper.run(&requests))?;
         let reader = thread::Builder::new().name("dns-reader".to_owned()).spawn(move || reader.run())?;
@@ -114,6 +116,7 @@ impl Learner {
         if self.queue_error.is_none() && !lists.is_empty() {
             self.updates.renew_lease();
         }
+
         let (done, compared) = oneshot::channel();
         // If another request waits, that one compares these lists.
         if self.keeper.try_send(done).is_ok() {
@@ -128,7 +131,7 @@ impl Learner {
 }
 
 impl Drop for Learner {
-    /// Waits for the reader, because the queue has room for only one.
+    /// Waits until the reader has ended, because only one socket can read the queue, and the next learner needs it.
     fn drop(&mut self) {
         self.renewal.abort();
         if rustix::io::write(&self.stop, &1_u64.to_ne_bytes()).is_ok() {
@@ -150,10 +153,11 @@ impl Reader {
                     updates.apply(&book.learn(&response, names.now()));
                 }
             };
+
             if has_copies && let Some(copied) = copied {
                 copied.read(&mut learn);
             }
-            // The kernel drops the packets that wait when the queue is closed.
+            // The queue is also read before a stop, because the kernel drops the packets that still wait when it is closed.
             if (has_held || is_stopped)
                 && let Some(held) = held
             {
@@ -162,6 +166,7 @@ impl Reader {
             if is_stopped {
                 return;
             }
+
             if renewed.elapsed() >= LEASE_INTERVAL && held.is_some() && names.book().has_lists() {
                 updates.renew_lease();
                 renewed = Instant::now();
@@ -234,6 +239,7 @@ impl Keeper {
         if ending.is_empty() {
             return;
         }
+
         let mut in_use = BTreeSet::new();
         let listed = Connections::open().and_then(|mut connections| {
             connections.for_each(|connection, _| in_use.extend(ending.get(&connection.final_server.ip())))

@@ -29,10 +29,12 @@ pub(super) struct Answer {
     pub(super) ttl: Duration,
 }
 
-/// Whether the learner admits the addresses of a response, as it does for any program.
+/// Whether the learner sees the response to a lookup of the node.
 #[derive(Clone, Copy)]
 pub(super) enum Visibility<'a> {
+    /// It admits the addresses, as it does for any program.
     Visible,
+    /// It ignores the response, so the lookup opens no address.
     Hidden(&'a Names),
 }
 
@@ -92,6 +94,7 @@ async fn one_family(
     Err(failure)
 }
 
+/// Sends one query over UDP, and again over TCP if the response is truncated.
 async fn ask(
     server: SocketAddr,
     name: &str,

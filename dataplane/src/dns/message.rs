@@ -49,6 +49,7 @@ impl Response {
         if !header.qr() || header.opcode() != Opcode::QUERY || question.qclass() != Class::IN {
             return None;
         }
+
         let status = match header.rcode() {
             // The server only names other servers.
             Rcode::NOERROR if !header.ra() && !header.aa() && message.header_counts().ancount() == 0 => {
@@ -58,6 +59,7 @@ impl Response {
             Rcode::REFUSED => ResponseStatus::Refused,
             _ => ResponseStatus::Failed,
         };
+
         let mut response = Response {
             id: header.id(),
             status,
@@ -104,6 +106,8 @@ impl Response {
                 _ => {}
             }
         }
+
+        // Follow the CNAME records from the question to the name that has the addresses.
         let mut name = question;
         for _ in 0..ALIASES_MAX {
             let Some((_, ttl, target)) = aliases.iter().find(|(owner, ..)| owner.name_eq(&name)) else {
@@ -122,7 +126,8 @@ impl Response {
     }
 }
 
-/// A label can have any bytes, also dots. Such a name must neither match a pattern nor reach a terminal.
+/// The name in its canonical form. `None` if no rule can have it: a label can contain any bytes, even dots, and such a name must
+/// neither match a pattern nor reach a terminal.
 fn text(name: &Name<'_>) -> Option<String> {
     let mut labels = Vec::new();
     for label in name.iter().filter(|label| !label.is_root()) {
@@ -131,8 +136,8 @@ fn text(name: &Name<'_>) -> Option<String> {
     Some(labels.join(".").to_ascii_lowercase()).filter(|name| names::is_name(name))
 }
 
-/// Filters answer with `0.0.0.0` or a loopback address. A link-local address can be the metadata service of a cloud, and the others
-/// belong to no single server.
+/// Whether a rule may admit this address. DNS filters answer with `0.0.0.0` or a loopback address, and a link-local address can be the
+/// metadata service of a cloud. The other excluded addresses belong to no single server.
 fn is_usable(address: IpAddr) -> bool {
     let is_special = match address {
         IpAddr::V4(address) => address.is_link_local() || address.is_broadcast(),

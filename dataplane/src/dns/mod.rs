@@ -11,7 +11,11 @@
 //! (`updates`). The book remembers `aliases` across responses, and `renewal` keeps the addresses that are still right.
 //! For an incoming rule, the `follower` looks the names up, and its addresses are ordinary members.
 //!
-//! DNS does not depend on the node: the kernel holds responses only while the learner renews a lease.
+//! DNS does not depend on the node: the kernel holds responses only while the learner renews a *lease*, a set member that expires
+//! after two seconds.
+//!
+//! A *list* is the DNS patterns of one outgoing rule, such as `*.debian.org, example.com`, with the addresses that were learned for
+//! them. The `book` has all lists. The *end* of an address is the time at which it is removed from its list.
 
 mod aliases;
 mod book;

@@ -14,7 +14,7 @@ use crate::dns::book::Book;
 /// The addresses of the names that the host follows.
 pub(crate) type Followed = BTreeMap<String, BTreeSet<IpAddr>>;
 
-/// Clones share the content.
+/// The learned and the followed addresses. Clones share the content.
 #[derive(Clone)]
 pub struct Names {
     book: Arc<Mutex<Book>>,
@@ -67,7 +67,7 @@ impl Names {
         self.book().len()
     }
 
-    /// The number of addresses that have given way to newer ones before their end.
+    /// The number of addresses that were removed before their end because of a limit.
     pub fn displaced(&self) -> u64 {
         self.book().displaced
     }

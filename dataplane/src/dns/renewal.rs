@@ -18,7 +18,7 @@ pub(super) async fn run(names: Names) {
 
         let due = names.book().names_to_renew(names.now(), LOOKUPS_MAX);
         for name in due {
-            // No program has a new address of the name, so this response must not open one. It would fill the list in the end.
+            // The response must not add addresses, because no program has received them. Otherwise the list would fill up over time.
             let results = lookup::both_families(&name, Visibility::Hidden(&names)).await;
             for answer in results.into_iter().filter_map(|(_, result)| result.ok()) {
                 let ttl = answer.ttl.as_secs().try_into().unwrap_or(u32::MAX);

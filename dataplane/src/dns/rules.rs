@@ -26,7 +26,8 @@ use crate::rule_renderer::names;
 /// For how long the kernel holds responses after the learner has last renewed the lease.
 const LEASE_SECONDS: u32 = 2;
 
-/// After other firewalls, so a response that they drop teaches nothing, and after NAT, so it has the address that the program has asked.
+/// Responses are read after other firewalls, so one that they drop is ignored. They are also read after NAT, so the source is the
+/// server that the program has asked.
 const RESPONSES_PRIORITY: i32 = 300;
 /// Before connection tracking and all other firewalls.
 const UPDATES_PRIORITY: i32 = -450;
@@ -37,7 +38,7 @@ const RESPONSE: &str = "dns/response";
 const HOLD: &str = "dns/hold";
 const UPDATE: &str = "dns/update";
 
-/// What the chains depend on.
+/// Everything that these chains depend on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Learning {
     /// The sets of learned addresses that the table has.
@@ -105,11 +106,13 @@ impl Learning {
                 Expr::drop(),
             ])
         };
+
         let own =
             vec![Expr::Priority(PRIORITY), Expr::interfaces(Side::Destination, LOOPBACK), Expr::goto(UPDATE)];
         let hook = Hook::filter(HookPoint::Output, UPDATES_PRIORITY);
         part.chains.insert("dns/updates".to_owned(), Chain::base(hook, vec![rule(own)]));
 
+        // The first byte of its key leads a datagram to one of several short chains.
         let mut groups: BTreeMap<u8, Vec<Rule>> = BTreeMap::new();
         for (domains, family) in &self.sets {
             for update in [SetUpdate::Add, SetUpdate::Delete] {

@@ -9,7 +9,7 @@ use crate::dns::message::Response;
 use crate::dns::recency::Recency;
 use crate::nft::netlink::{samples, trace};
 
-/// Upper limit for the TCP connections whose segments are joined. The one that was silent for the longest time gives way.
+/// Upper limit for the TCP connections whose segments are joined. Beyond it, the one that was silent for the longest time is forgotten.
 const STREAMS_MAX: usize = 64;
 
 /// Upper limit for the bytes of one connection that wait for an earlier segment, and for these segments.
@@ -50,19 +50,23 @@ impl Streams {
         }
     }
 
-    /// A connection counts only from its first packet on. In the middle of one, the data of a record could pass for a message.
+    /// Adds a TCP segment to its stream, and returns the completed responses. A connection is ignored unless its SYN was seen, because
+    /// in the middle of a stream, the data of a record could be mistaken for a message.
     fn segment(&mut self, ends: (SocketAddr, SocketAddr), segment: &[u8]) -> Option<Vec<Response>> {
         let mut sequence = u32::from_be_bytes(*segment.get(4..)?.first_chunk()?);
         let data = segment.get(usize::from(segment.get(12)? >> 4) * 4..)?;
+
         let mut stream = self.0.remove(&ends);
         if segment.get(13)? & SYN != 0 {
             sequence = sequence.wrapping_add(1);
             let new = Stream { first: sequence, received: 0, rest: Vec::new(), early: BTreeMap::new() };
             stream = stream.filter(|known| known.first == sequence).or(Some(new));
         }
+
         let mut stream = stream?;
         stream.add(sequence.wrapping_sub(stream.first), data)?;
         let responses = stream.take_responses();
+
         if self.0.len() >= STREAMS_MAX {
             self.0.remove_oldest();
         }
@@ -72,7 +76,7 @@ impl Streams {
 }
 
 impl Stream {
-    /// `None` if too much data waits.
+    /// Stores the data of a segment. `None` if too much data waits for an earlier segment.
     fn add(&mut self, position: u32, data: &[u8]) -> Option<()> {
         if self.early.get(&position).map_or(0, Vec::len) < data.len() {
             self.early.insert(position, data.to_vec());
@@ -84,11 +88,12 @@ impl Stream {
             self.received = self.received.checked_add(new.len() as u32)?;
             self.rest.extend(new);
         }
+
         let waiting: usize = self.early.values().map(Vec::len).sum();
         (waiting <= EARLY_BYTES_MAX && self.early.len() <= EARLY_SEGMENTS_MAX).then_some(())
     }
 
-    /// Each message follows its length.
+    /// Removes the complete messages from `rest`. Over TCP, each message follows its length in two bytes.
     fn take_responses(&mut self) -> Vec<Response> {
         let (mut responses, mut rest) = (Vec::new(), &self.rest[..]);
         while let Some((length, after)) = rest.split_first_chunk()

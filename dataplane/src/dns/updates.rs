@@ -1,4 +1,5 @@
-//! Changes the sets of learned addresses by datagrams. `rules` has the rules that read them and then drop them.
+//! Changes the sets of learned addresses without a transaction. The node sends a datagram to itself, and a rule of `rules` updates the
+//! set and then drops the datagram.
 //!
 //! The data of a datagram is a key, which names a set and an operation, and its source address is the member. It goes to the loopback
 //! interface with a priority that only a privileged process can set. The change is complete when the send call returns.

@@ -1,7 +1,8 @@
 //! All policies, and the endpoints of this node that each of them selects.
 //!
-//! Policies with the same selector are matched together, and endpoints that match the same selectors share their lists. A
-//! change edits only the lists that have its policy.
+//! Policies with the same scope are matched together, and endpoints with the same scopes share their lists of policies. For example,
+//! 1,000 policies for `role == 'web'` cost one match for each endpoint, and all web endpoints have one list. A changed policy edits
+//! only the lists that contain it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,9 +24,11 @@ pub(crate) type Scopes = BTreeSet<Scope>;
 /// The policies of each scope. No list is empty.
 type ByScope = BTreeMap<Scope, Vec<Arc<Policy>>>;
 
-/// Each of `selected` and `used` always has the current policies of its scopes. [`ActivePolicies::select`] chooses the scopes.
+/// All policies of the cluster. A change of a policy updates `selected` and `used` at once, but only [`ActivePolicies::select`]
+/// updates which scopes an endpoint has.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ActivePolicies {
+    /// Matches the selectors of the policies against the endpoints of this node.
     index: LabelIndex<Arc<str>, ResourceKey>,
     policies: BTreeMap<Arc<ResourceKey>, Arc<Policy>>,
     /// The policies that are derived from a NatPolicy.
@@ -33,8 +36,11 @@ pub(crate) struct ActivePolicies {
     by_scope: ByScope,
     /// Valid policies that cannot be enforced, with the reason.
     unsupported: BTreeMap<Arc<ResourceKey>, String>,
+    /// The scopes of each endpoint of this node.
     scopes: BTreeMap<ResourceKey, Arc<Scopes>>,
+    /// The policies for each combination of scopes that an endpoint has.
     selected: BTreeMap<Arc<Scopes>, Selected>,
+    /// The scopes of the endpoints that have an interface, and their policies. Only these reach the kernel.
     used_scopes: Scopes,
     used: Used,
 }
@@ -46,16 +52,20 @@ impl ActivePolicies {
         if key.kind.enforced_kind().is_some() && !matches!(spec.staged_action.as_str(), "" | "Set") {
             return self.remove_policy(key);
         }
+
         let (selector, mut policy) = parse(key, spec, refusal);
         if self.policies.get(key).is_some_and(|known| **known == policy) {
             return false;
         }
+
         let was_concerned = self.remove_policy(key);
         self.index.set_selector(Arc::clone(&policy.scope.selector), selector);
         if let Prepared::Unsupported { reason } = policy.prepared() {
             self.unsupported.insert(Arc::clone(&policy.key), reason.clone());
         }
+
         let is_concerned = self.is_concerned(&policy);
+        // Most policies of a large cluster are for other hosts, so they are kept in a compact form.
         if !is_concerned {
             policy.pack(spec);
         }
@@ -86,6 +96,7 @@ impl ActivePolicies {
                 policy.tier = Arc::clone(&other.tier);
             }
         }
+
         let policy = Arc::new(policy);
         others.push(Arc::clone(&policy));
         self.edit_lists(Edit::Add, &policy);
@@ -104,6 +115,7 @@ impl ActivePolicies {
                 self.by_scope.remove(scope);
             }
         }
+
         if self.scopes_with(&scope.selector).next().is_none() {
             self.index.remove_selector(&scope.selector);
         }
@@ -119,7 +131,8 @@ impl ActivePolicies {
         }
     }
 
-    /// Each node reports the policies that it cannot enforce, also those without an endpoint.
+    /// Whether a change of this policy can change the rules or the report of this node. Each node reports the policies that it cannot
+    /// enforce, even if they select none of its endpoints.
     fn is_concerned(&self, policy: &Policy) -> bool {
         policy.problem().is_some()
             || self.used_scopes.contains(&policy.scope)
@@ -149,9 +162,11 @@ impl ActivePolicies {
         endpoints: &BTreeMap<ResourceKey, Arc<AnyResource>>,
         in_use: &BTreeSet<&ResourceKey>,
     ) {
-        let (mut of_endpoints, mut selected, mut used_lists) =
-            (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
+        let mut of_endpoints = BTreeMap::new();
+        let mut selected = BTreeMap::new();
+        let mut used_lists = BTreeSet::new();
         let mut previous: Option<Arc<Scopes>> = None;
+
         for (key, endpoint) in endpoints {
             let scopes: Scopes = self.matching(key).filter(|scope| has_effect(scope, endpoint)).collect();
             let scopes = match selected.get_key_value(&scopes) {
@@ -169,6 +184,7 @@ impl ActivePolicies {
             of_endpoints.insert(key.clone(), Arc::clone(&scopes));
             previous = Some(scopes);
         }
+
         let used: Scopes = used_lists.iter().flat_map(|scopes| scopes.iter()).cloned().collect();
         edits(&self.by_scope, &self.used_scopes, &used)
             .for_each(|(edit, policy)| self.used.edit(edit, policy));
@@ -176,17 +192,19 @@ impl ActivePolicies {
         (self.scopes, self.selected, self.used_scopes) = (of_endpoints, selected, used);
     }
 
-    /// The policies of these scopes. If no endpoint has had them, they are derived from the most similar of `others`, and share
-    /// chunks with those.
+    /// The policies of these scopes. For a new combination of scopes, it edits a copy of the most similar one among `others`, so that
+    /// both lists share most of their memory.
     fn derive(&self, scopes: &Scopes, others: [Option<(&Scopes, &Selected)>; 2]) -> Selected {
         if let Some(same) = self.selected.get(scopes) {
             return same.clone();
         }
+
         let (no_scopes, no_policies) = (Scopes::new(), Selected::default());
         let none = (&no_scopes, &no_policies);
         let distance = |(other, _): &(&Scopes, _)| edits(&self.by_scope, other, scopes).count();
         let (other, nearest) =
             others.into_iter().flatten().chain([none]).min_by_key(distance).unwrap_or(none);
+
         let mut selected = nearest.clone();
         edits(&self.by_scope, other, scopes).for_each(|(edit, policy)| selected.edit(edit, policy));
         selected
@@ -240,6 +258,7 @@ fn parse(key: &ResourceKey, spec: &PolicySpec, refusal: Option<&str>) -> (Select
         (None, Err(error)) => Some(Prepared::Unsupported { reason: error.to_string() }),
         (None, Ok(_)) => None,
     };
+
     // A selector with an error could stand for every endpoint of the policy's namespace.
     let selector = parsed.or_else(|_| policy_selector(&PolicySpec::default(), key.namespace.as_deref()));
     let selector = selector.unwrap_or_else(|_| Selector::all());
@@ -247,7 +266,7 @@ fn parse(key: &ResourceKey, spec: &PolicySpec, refusal: Option<&str>) -> (Select
     (selector, policy)
 }
 
-/// By the hash of a selector: how many of these have it.
+/// Counts for each selector, by its hash, how many of these combinations of scopes contain it.
 fn count_selectors(lists: &BTreeSet<Arc<Scopes>>) -> BTreeMap<u32, usize> {
     let mut counts = BTreeMap::new();
     for scopes in lists {
@@ -264,7 +283,7 @@ fn has_effect(scope: &Scope, endpoint: &AnyResource) -> bool {
     !(is_any && scope.is_untracked)
 }
 
-/// What changes the policies of the scopes `before` to those of `after`.
+/// The additions and removals that turn the policies of the scopes `before` into those of `after`.
 fn edits<'a>(
     all: &'a ByScope,
     before: &'a Scopes,

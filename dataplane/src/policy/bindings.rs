@@ -1,38 +1,43 @@
-//! The interfaces that each HostEndpoint has protected. They stay protected when their names or addresses change.
+//! Remembers which interfaces each HostEndpoint has protected, so that they stay protected when their names or addresses change.
+//!
+//! For example, an endpoint selects `eth0` by its address 192.0.2.1. If DHCP gives `eth0` another address, or udev renames it, the
+//! endpoint matches no interface any more. Its *binding* still recognises the interface, by its name, index or hardware address.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_host::interfaces::Interface;
 use serde::{Deserialize, Serialize};
 
-/// Names, and hardware addresses, that an endpoint remembers. A virtual interface gets a new address whenever it is created.
+/// Upper limit for the names, and for the hardware addresses, that an endpoint remembers. A virtual interface gets a new address
+/// whenever it is created.
 const REMEMBERED_MAX: usize = 64;
 
-/// By the name of the endpoint. `renamed` adds entries for the interfaces that rules name.
+/// The bindings by the name of their endpoint. `renamed` adds entries for the interfaces that rules name.
 pub(crate) type Bindings = BTreeMap<String, Binding>;
 
 /// What identifies the interfaces of one endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Binding {
-    /// The name or the addresses by which the endpoint chooses its interface. Without one of them, it begins again.
+    /// The interface name or the addresses in the spec of the endpoint. If the user removes one of them, the binding is emptied.
     pub(super) chosen_by: Vec<String>,
     pub(super) names: BTreeSet<String>,
     hardware: BTreeSet<String>,
-    /// For a rule: the interfaces that have existed beside its own.
+    /// Only in an entry of `renamed`: the other interfaces that have existed at the same time.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) others: BTreeSet<String>,
-    /// After a boot, other interfaces have these numbers.
+    /// The kernel's numbers of the interfaces. They are not saved, because other interfaces have them after a boot.
     #[serde(skip)]
     indexes: BTreeSet<u32>,
 }
 
 impl Binding {
-    /// The binding for the current name or addresses of its endpoint. A further address releases no interface.
+    /// Updates the binding to the current spec of its endpoint. It keeps its interfaces if the spec has only gained addresses.
     pub(super) fn for_choice(self, chosen_by: Vec<String>) -> Binding {
         let is_kept = self.chosen_by.iter().all(|earlier| chosen_by.contains(earlier));
         Binding { chosen_by, ..if is_kept { self } else { Binding::default() } }
     }
 
+    /// Whether this is one of the remembered interfaces.
     pub(super) fn has(&self, name: &str, interface: Option<&Interface>) -> bool {
         self.names.contains(name)
             || interface.is_some_and(|interface| {

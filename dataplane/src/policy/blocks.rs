@@ -1,7 +1,11 @@
-//! Keeps the blocked addresses, in one set for each time at which blocks end. A block costs only its own addresses.
+//! Keeps the blocked addresses, in one set for each time at which blocks end. The work for a new block depends only on its own
+//! addresses.
 //!
 //! Single addresses and networks are in separate sets, so that the first network does not turn a large hash set into an
 //! interval set.
+//!
+//! A *block* is a GlobalNetworkSet whose networks the host drops. A *ban* is a block of one address, or of one IPv6 /64, that a
+//! program such as fail2ban owns. Bans can be very many, so they are kept without their objects.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +27,7 @@ pub(crate) struct Blocks {
     sets: BTreeMap<(Blocked, bool), ByFamily<PrefixSet>>,
     /// The addresses of the bans, by their owner and their end. Ends are rounded, so there are few.
     bans: BTreeMap<String, BTreeMap<Option<Time>, Elements>>,
-    /// The bans that the store may lack.
+    /// The bans that this host enforces even if the store lacks them.
     kept: Vec<Ban>,
 }
 
@@ -37,6 +41,8 @@ impl Blocks {
     /// Replaces the ban with this name. `None` stands for an object that does not exist, or is no ban.
     pub(crate) fn on_ban(&mut self, name: &str, ban: Option<Ban>) {
         let (Some(owner), Some(net)) = (owner_in_name(name), net_in_name(name)) else { return };
+
+        // Update the index of the bans, and find the end of the version that is replaced.
         let owned = self.bans.entry(owner.to_owned()).or_default();
         let before = owned.iter_mut().find_map(|(end, nets)| nets.remove(&Element::Net(net)).then_some(*end));
         if let Some(ban) = ban {
@@ -48,6 +54,7 @@ impl Blocks {
         if owned.is_empty() {
             self.bans.remove(owner);
         }
+
         if let Some(ban) = ban {
             self.change(net, ban.end, PrefixSet::add);
         }
@@ -82,6 +89,7 @@ impl Blocks {
         }
     }
 
+    /// Adds or removes a network in the sets for its end. A network with an end is also in the common set of all timed blocks.
     fn change(&mut self, net: IpNet, end: Option<Time>, change: fn(&mut PrefixSet, IpNet)) {
         let sets: &[Blocked] = match end {
             Some(end) => &[Blocked::Timed, Blocked::Until(end)],
@@ -96,7 +104,7 @@ impl Blocks {
         }
     }
 
-    /// What each set has.
+    /// For each set, which blocked addresses it has.
     pub(crate) fn ends(&self) -> BTreeMap<SetId, Blocked> {
         self.sets.keys().map(|(blocked, are_addresses)| (id(*blocked, *are_addresses), *blocked)).collect()
     }

@@ -46,8 +46,8 @@ pub struct Structure {
     pub interfaces: BTreeMap<String, ResourceKey>,
     /// The HostEndpoint `*`, which applies to all other interfaces.
     pub any_interface: Option<ResourceKey>,
-    /// The VRFs that have the endpoint of a port, or `*`. A packet leaves through the VRF untracked, so a reply would look like a new
-    /// connection. It is filtered afterwards, when it leaves through the port.
+    /// The VRF devices whose outgoing packets are not filtered at the VRF, but afterwards at its port. At the VRF a packet is
+    /// untracked, so a reply would look like a new connection. These are the VRFs that have the endpoint of one of their ports, or `*`.
     pub vrfs: BTreeSet<String>,
     /// Whether the cluster has workload endpoints. Then workload interfaces without an endpoint are closed.
     pub has_workloads: bool,
@@ -71,7 +71,8 @@ pub struct Structure {
     pub shared: BTreeMap<SetId, ByFamily<Vec<SetId>>>,
     /// For the IP set of a selector: the link-local addresses of its hosts. Empty ones are left out.
     pub link_local: BTreeMap<SetId, LinkLocal>,
-    /// By the hash of a selector: how many different lists have its policies.
+    /// For each selector, by its hash: how many different lists contain its policies. `rule_renderer::sections` uses this to share work
+    /// between endpoints.
     pub(crate) lists_by_selector: BTreeMap<u32, usize>,
 }
 

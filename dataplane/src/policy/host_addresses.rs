@@ -14,7 +14,7 @@ pub(crate) struct HostAddresses {
     reported: ReportedAddresses,
     /// The HostEndpoints without `expectedIPs`.
     endpoints: BTreeMap<ResourceKey, Arc<AnyResource>>,
-    /// The node and the name of each, so that a report costs the same in a cluster of any size.
+    /// The node and the name of each of these endpoints. With this index, a report costs the same in a cluster of any size.
     by_node: BTreeSet<(String, String)>,
     /// The networks of this host.
     links: Links,
@@ -80,6 +80,7 @@ impl HostAddresses {
         &self.neighbours
     }
 
+    /// Updates the entry of one endpoint in `neighbours`.
     fn find_on_links(&mut self, key: &ResourceKey) {
         let Some(AnyResource::HostEndpoint(endpoint)) = self.endpoints.get(key).map(Arc::as_ref) else {
             return;
@@ -97,6 +98,7 @@ impl HostAddresses {
         }
     }
 
+    /// The endpoint with the addresses that its host reports.
     fn complete(&self, endpoint: &Arc<AnyResource>) -> Arc<AnyResource> {
         let mut completed = AnyResource::clone(endpoint);
         self.reported.complete(&mut completed);

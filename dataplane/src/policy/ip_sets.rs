@@ -34,7 +34,7 @@ pub(crate) struct IpSets {
     endpoints: BTreeMap<Arc<ResourceKey>, Arc<AnyResource>>,
     network_sets: BTreeMap<Arc<ResourceKey>, Arc<AnyResource>>,
     sets: BTreeMap<SetId, ActiveSet>,
-    /// The number of rules for each set of addresses.
+    /// For each set of addresses, the number of rules that use it.
     uses: BTreeMap<SetId, usize>,
     shared: BTreeMap<SetId, SharedSet>,
     placed: Placements,
@@ -42,9 +42,10 @@ pub(crate) struct IpSets {
     is_outdated: bool,
 }
 
-/// The counted version of each network set, and the sorted sets that count it.
+/// For each network set: the version whose networks are counted, and the sorted ids of the IP sets that contain them.
 type Placements = BTreeMap<Arc<ResourceKey>, (Arc<AnyResource>, Arc<[SetId]>)>;
 
+/// A kernel set with large network sets that several selectors use.
 #[derive(Clone, Debug, Default)]
 struct SharedSet {
     /// The sets of the selectors that match its network sets.
@@ -52,6 +53,7 @@ struct SharedSet {
     members: ByFamily<PrefixSet>,
 }
 
+/// The IP set of one selector.
 #[derive(Clone, Debug)]
 struct ActiveSet {
     spec: SetSpec,
@@ -76,18 +78,22 @@ impl IpSets {
             Some(new) => self.index.set_item(Arc::clone(&key), labels_of(new), profiles_of(new)),
             None => self.index.remove_item(&key),
         };
+
         let is_set = NETWORK_SETS.contains(&key.kind);
         let known = if is_set { &mut self.network_sets } else { &mut self.endpoints };
         let before = match &resource {
             Some(new) => known.insert(Arc::clone(&key), Arc::clone(new)),
             None => known.remove(&key),
         };
+
         if is_set {
             // Placing the network sets goes through all of them, which is needless for one that no rule uses.
             let is_used = self.index.matched_by(&key).any(|id| self.uses.contains_key(id));
             self.is_outdated |= is_used || self.placed.contains_key(&key);
             return;
         }
+
+        // The sets whose selectors begin or cease to match gain or lose the endpoint.
         let touched: BTreeSet<SetId> = changes.iter().map(|change| change.selector.clone()).collect();
         for Change { selector, matches, .. } in changes {
             let Some(set) = self.sets.get_mut(&selector) else { continue };
@@ -97,6 +103,8 @@ impl IpSets {
                 _ => {}
             }
         }
+
+        // The sets whose selectors still match get its new addresses.
         if let (Some(old), Some(new)) = (&before, &resource) {
             let kept = self.index.matched_by(&key).filter(|set| !touched.contains(*set));
             for id in kept {
@@ -123,11 +131,13 @@ impl IpSets {
             .collect();
         self.is_outdated |= uses != self.uses;
         self.uses = uses;
+
         let unused: Vec<SetId> = self.sets.keys().filter(|id| !wanted.contains_key(*id)).cloned().collect();
         for id in unused {
             self.index.remove_selector(&id);
             self.sets.remove(&id);
         }
+
         for (id, UsedSet { spec, .. }) in wanted {
             if self.sets.contains_key(id) {
                 continue;
@@ -186,12 +196,14 @@ impl IpSets {
         for (id, selectors) in shared {
             self.shared.entry(id).or_default().selectors = selectors;
         }
+
         let mut earlier = std::mem::take(&mut self.placed);
         for (key, (new, sets)) in &placements {
             let (old, old_sets) = earlier.remove(key).unwrap_or_else(|| (Arc::clone(new), Arc::default()));
             if Arc::ptr_eq(&old, new) && old_sets == *sets {
                 continue;
             }
+
             let (kept, joined): (Vec<&SetId>, Vec<&SetId>) =
                 sets.iter().partition(|id| old_sets.binary_search(id).is_ok());
             self.replace(kept, addresses_of(&old), addresses_of(new));
@@ -202,6 +214,7 @@ impl IpSets {
                 &[],
             );
         }
+
         for (old, sets) in earlier.into_values() {
             self.replace(sets.iter(), addresses_of(&old), &[]);
         }
@@ -210,18 +223,23 @@ impl IpSets {
 
     /// Where each network set belongs, and the selectors of each shared set.
     fn placements(&self) -> (Placements, BTreeMap<SetId, Arc<[SetId]>>) {
+        // A group has the network sets with the same labels.
         let mut groups: BTreeMap<&Labels, Vec<&Arc<ResourceKey>>> = BTreeMap::new();
         for key in self.network_sets.keys() {
             if let Some(labels) = self.index.labels(key) {
                 groups.entry(labels).or_default().push(key);
             }
         }
+
+        // A class has the groups that the same selectors match.
         let mut classes: BTreeMap<Vec<&SetId>, Vec<Group<'_>>> = BTreeMap::new();
         for (labels, sets) in &groups {
             let selectors = self.index.matched_by(sets[0]).filter(|id| self.uses.contains_key(*id));
             let networks = sets.iter().map(|key| addresses_of(&self.network_sets[*key]).len()).sum();
             classes.entry(selectors.collect()).or_default().push(Group { labels, networks });
         }
+
+        // Each part of a class goes into one shared set, or into the set of each selector.
         let (mut placements, mut shared) = (Placements::new(), BTreeMap::new());
         for (selectors, class) in classes.into_iter().filter(|(selectors, _)| !selectors.is_empty()) {
             let uses: Vec<usize> = selectors.iter().map(|id| self.uses[*id]).collect();
@@ -251,6 +269,7 @@ impl IpSets {
         }
     }
 
+    /// Adds or removes the endpoints whose matches have changed.
     fn apply(&mut self, changes: Vec<Change<SetId, Arc<ResourceKey>>>) {
         for Change { selector, item, matches } in changes {
             let (Some(set), Some(resource)) = (self.sets.get_mut(&selector), self.endpoints.get(&item))

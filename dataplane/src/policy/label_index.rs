@@ -86,6 +86,7 @@ impl<S: Ord + Clone, I: Ord + Clone> LabelIndex<S, I> {
         if self.selectors.get(&id).is_some_and(|(known, _)| *known == selector) {
             return Vec::new();
         }
+
         let before = self.items_of(&id);
         self.unlink_selector(&id);
         let required_label = required_label(&selector);
@@ -95,6 +96,7 @@ impl<S: Ord + Clone, I: Ord + Clone> LabelIndex<S, I> {
             .filter(|item| self.items.get(item).is_some_and(|item| selector.matches(&item.effective)))
             .collect();
         self.link_selector(&id, selector, required_label);
+
         let stopped = before.difference(&after).map(|item| (item.clone(), false));
         let started = after.difference(&before).map(|item| (item.clone(), true));
         stopped.chain(started).map(|(item, matches)| self.record(id.clone(), item, matches)).collect()
@@ -129,6 +131,7 @@ impl<S: Ord + Clone, I: Ord + Clone> LabelIndex<S, I> {
         parent.labels = labels;
         let children = if changed { parent.children.clone() } else { BTreeSet::new() };
         self.remove_unused_parent(name);
+
         let mut changes = Vec::new();
         for child in children {
             // Removed and added again, because its effective labels decide where it is listed.
@@ -149,6 +152,7 @@ impl<S: Ord + Clone, I: Ord + Clone> LabelIndex<S, I> {
         self.items.get(item).map(|item| &item.effective)
     }
 
+    /// Adds an item to every list. `before` has the selectors that have matched it so far.
     fn link_item(
         &mut self,
         id: I,
@@ -159,11 +163,13 @@ impl<S: Ord + Clone, I: Ord + Clone> LabelIndex<S, I> {
         for parent in &parents {
             self.parents.entry(parent.clone()).or_default().children.insert(id.clone());
         }
+
         let effective = self.effective(&own, &parents);
         for (name, value) in &effective {
             let values = self.items_by_label.entry(name.clone()).or_default();
             values.entry(value.clone()).or_default().insert(id.clone());
         }
+
         let after = self.selectors_for(&effective);
         let stopped = before.difference(&after).map(|selector| (selector.clone(), false));
         let started = after.difference(&before).map(|selector| (selector.clone(), true));
@@ -184,6 +190,7 @@ impl<S: Ord + Clone, I: Ord + Clone> LabelIndex<S, I> {
             }
             self.remove_unused_parent(name);
         }
+
         for (name, value) in &item.effective {
             let Some(values) = self.items_by_label.get_mut(name) else { continue };
             if let Some(items) = values.get_mut(value) {
@@ -257,6 +264,7 @@ impl<S: Ord + Clone, I: Ord + Clone> LabelIndex<S, I> {
         items
     }
 
+    /// Stores that a match has started or ended, and returns that change.
     fn record(&mut self, selector: S, item: I, matches: bool) -> Change<S, I> {
         if let Some(entry) = self.items.get_mut(&item) {
             if matches {
@@ -292,6 +300,7 @@ impl<S: Ord + Clone, I: Ord + Clone> LabelIndex<S, I> {
             self.selectors_without_label.remove(id);
             return;
         };
+
         let Some(at) = self.selectors_by_label.get_mut(name) else { return };
         at.present.remove(id);
         if let RequiredLabel::Values(_, values) = &required_label {
@@ -336,6 +345,7 @@ fn required_label(selector: &Selector) -> RequiredLabel {
     if let Some((_, name, values)) = narrowest {
         return RequiredLabel::Values(name.clone(), values.iter().cloned().collect());
     }
+
     let present = restrictions.into_iter().find(|(_, restriction)| *restriction == Restriction::Present);
     present.map_or(RequiredLabel::None, |(name, _)| RequiredLabel::Present(name))
 }

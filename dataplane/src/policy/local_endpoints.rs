@@ -6,8 +6,8 @@
 //! belong to WorkloadEndpoints; if several name the same interface, the one with the smallest id applies.
 //!
 //! Unlike in Calico, an interface that an endpoint names is filtered before it exists, so it is not open at first. An interface
-//! that no endpoint matches keeps the one that has protected it (`bindings`). A bridge, a macvlan and the like without an endpoint get that
-//! of the interface whose packets they receive, if it has protected that one.
+//! that no endpoint matches keeps the one that has protected it (`bindings`). If a protected `eth0` becomes a port of the bridge `br0`,
+//! its packets arrive at the bridge. So `br0` gets the same endpoint, unless it has one. The same holds for a macvlan and the like.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -24,7 +24,7 @@ use crate::policy::bindings::{Binding, Bindings};
 use crate::policy::desired::Settings;
 use crate::policy::settings::InterfaceExclude;
 
-/// Uncovered interfaces in a report, and addresses of each.
+/// Upper limit for the interfaces without an endpoint in a report, and for the addresses of each.
 const UNCOVERED_MAX: usize = 16;
 
 /// The endpoint of each interface, and the state of each endpoint.
@@ -115,7 +115,7 @@ impl<'a> InterfaceMatch<'a> {
         }
     }
 
-    /// `None` if the endpoint is bound to no interface.
+    /// The name or the addresses by which the endpoint chooses its interface. `None` for the kinds of endpoints without a binding.
     fn chosen_by(&self) -> Option<Vec<String>> {
         match self {
             InterfaceMatch::Name(name) => Some(vec![(*name).to_owned()]),
@@ -143,6 +143,8 @@ impl Resolver<'_> {
         let remembered = bound.iter().flat_map(|(_, binding)| &binding.names);
         let all: BTreeSet<&str> =
             self.interfaces.keys().chain(remembered).map(String::as_str).chain(named).collect();
+
+        // An endpoint that matches an interface takes precedence over one that has only protected it before.
         let mut found = LocalEndpoints::default();
         for interface in all.into_iter().filter(|name| self.is_allowed(name)) {
             // Sorted by name, so the smallest name applies.
@@ -154,6 +156,8 @@ impl Resolver<'_> {
                 found.interfaces.insert(interface.to_owned(), key.clone());
             }
         }
+
+        // Each binding remembers the interfaces that its endpoint protects now.
         for (key, mut binding) in bound {
             let protected = self.interfaces.iter().filter(|(name, interface)| {
                 // An endpoint that was made for a port must not close the whole bridge. A port of a VRF keeps its addresses,
@@ -167,8 +171,10 @@ impl Resolver<'_> {
             binding.add(&protected);
             found.bindings.insert(key.name.clone(), binding);
         }
+
         let any = matches.iter().find(|(_, wanted)| matches!(wanted, InterfaceMatch::Any));
         found.any_interface = any.map(|(key, _)| (*key).clone());
+
         let vrfs = self
             .interfaces
             .iter()
@@ -178,6 +184,7 @@ impl Resolver<'_> {
             self.add_upper_interfaces(&mut found);
             found.vrfs.retain(|name| found.interfaces.contains_key(name));
         }
+
         found.interfaces.extend(self.workloads(matches));
         found
     }
@@ -205,7 +212,8 @@ impl Resolver<'_> {
         matches.iter().filter_map(|(key, wanted)| Some((*key, binding(key, wanted.chosen_by()?)))).collect()
     }
 
-    /// Gives each interface without an endpoint that of the interface whose packets it receives, also over several levels.
+    /// Gives each bridge, macvlan and the like without an endpoint the endpoint of the interface whose packets it receives. This
+    /// repeats, because such interfaces can be stacked.
     fn add_upper_interfaces(&self, found: &mut LocalEndpoints) {
         let ports =
             self.interfaces.iter().filter_map(|(name, interface)| Some((name, interface.port_of.as_ref()?)));
@@ -215,10 +223,12 @@ impl Resolver<'_> {
             .filter_map(|(name, interface)| Some((interface.on_top_of.as_ref()?, name)));
         let pairs: Vec<(&String, &String)> =
             ports.chain(stacked).filter(|(_, upper)| self.is_allowed(upper)).collect();
+
         let mut protected = found.interfaces.clone();
         protected.retain(|name, key| {
             found.bindings.get(&key.name).is_some_and(|binding| binding.names.contains(name))
         });
+
         loop {
             let open = pairs.iter().filter(|(_, upper)| !found.interfaces.contains_key(*upper));
             let Some((key, upper)) =
@@ -296,6 +306,7 @@ impl Resolver<'_> {
         if used.is_empty() {
             return error(self.why_unused(wanted, found));
         }
+
         let port = |name: &String| Some((name.clone(), self.interfaces.get(name)?.port_of.clone()?));
         if let Some((name, bridge)) = used.iter().filter_map(port).find(|(_, bridge)| !used.contains(bridge))
         {
@@ -306,11 +317,13 @@ impl Resolver<'_> {
             );
             return LocalState { interfaces: used, ..error(reason) };
         }
+
         let is_down = |name: &&String| self.interfaces.get(*name).is_some_and(|interface| !interface.up);
         // An interface that the endpoint has left behind may be down for good.
         let has_match = used.iter().any(|name| self.applies(wanted, name));
         let current = used.iter().filter(|name| !has_match || self.applies(wanted, name));
         let down: Vec<&str> = current.filter(is_down).map(String::as_str).collect();
+
         let (state, reason) = match down.as_slice() {
             [] => (EndpointState::Up, String::new()),
             names => (EndpointState::Down, format!("down: {}", names.join(", "))),
@@ -374,7 +387,7 @@ impl Resolver<'_> {
     }
 }
 
-/// An invalid endpoint can have a name for which nft would refuse the whole ruleset.
+/// Whether an interface can have this name. An invalid endpoint can have a name for which nft would refuse the whole ruleset.
 fn is_possible_name(name: &str) -> bool {
     (1..=15).contains(&name.len())
         && name.chars().all(|letter| letter.is_ascii_graphic() && !"/\"*\\".contains(letter))

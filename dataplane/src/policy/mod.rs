@@ -19,6 +19,15 @@
 //! that have it (`selected`). It costs nothing more if it selects no endpoint of this node.
 //!
 //! An invalid object never opens a host: the endpoints that depend on it deny everything (`inputs::newer_fields`).
+//!
+//! These terms are used throughout the folder:
+//!
+//! | term | meaning | example |
+//! |---|---|---|
+//! | scope | what decides to which endpoints a policy applies: its selector, and whether it is untracked | `role == 'web'`, tracked |
+//! | unusable | invalid, or valid but impossible for this version to enforce | a policy with an `http` match |
+//! | IP set | the addresses, or the named ports, that a selector in a rule stands for | the addresses of `role == 'db'` |
+//! | binding | the interfaces that an endpoint has protected, and keeps protecting | `eth0`, also after a rename to `ens3` |
 
 mod active_policies;
 pub(crate) mod bindings;
@@ -116,7 +125,7 @@ pub struct Calculator {
     last: Option<Desired>,
 }
 
-/// What changed since the last flush.
+/// What has changed since the last flush. Each variant includes the earlier ones, and needs more work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Changed {
     Nothing,
@@ -167,6 +176,7 @@ impl Calculator {
             Update::Deleted(key) => (key, None, None),
             Update::Addresses { node, interfaces } => return self.on_addresses(&node, interfaces),
         };
+
         // An edit can turn a ban into another set, and back.
         if key.names_ban() {
             self.blocks.on_ban(&key.name, ban);
@@ -178,7 +188,9 @@ impl Calculator {
         }
     }
 
-    /// Stores a NatPolicy, or a policy with the usual name of its derived policy. Either change can rename the derived policy.
+    /// Stores a NatPolicy, or a user's policy that has the name of one derived from a NatPolicy. Each NatPolicy has a derived policy
+    /// that admits its connections. That policy gets a fallback name while a user's policy has its usual one, so either change can
+    /// rename it.
     fn on_nat_or_namesake(&mut self, keys: &Keys, key: ResourceKey, resource: Option<AnyResource>) {
         self.on_resource(key, resource);
 
@@ -228,6 +240,7 @@ impl Calculator {
             }
             _ => Changed::Nothing,
         };
+
         // Refusals are in the report, and the report is made together with the structure.
         let refused =
             |known: &Option<StoredResource>| known.as_ref().and_then(StoredResource::problem).is_some();
@@ -274,6 +287,7 @@ impl Calculator {
         if !self.in_sync || self.changed == Changed::Nothing {
             return None;
         }
+
         let (structure, report) = match &self.last {
             Some(last) if self.changed == Changed::Members => {
                 (Arc::clone(&last.structure), Arc::clone(&last.report))
@@ -289,6 +303,7 @@ impl Calculator {
             }
         };
         self.changed = Changed::Nothing;
+
         let mut sets = self.ip_sets.kernel_sets();
         sets.extend(self.blocks.kernel_sets());
         let structure = self.with_set_kinds(structure, &sets);
@@ -370,7 +385,7 @@ impl Calculator {
         Some(desired)
     }
 
-    /// Changes the IP sets that contain endpoints of this node.
+    /// Updates the IP sets that contain the endpoints of `node`, after it has reported its addresses.
     fn on_addresses(&mut self, node: &str, interfaces: InterfaceAddresses) {
         for (key, endpoint) in self.host_addresses.on_report(node, interfaces) {
             self.ip_sets.on_resource(&key, Some(endpoint));
@@ -386,16 +401,19 @@ impl Calculator {
     ) -> Changed {
         let with_addresses = self.host_addresses.on_endpoint(key, stored.clone());
         self.ip_sets.on_resource(key, with_addresses);
-        // The interface of a workload is closed without an endpoint.
+
+        // An invalid WorkloadEndpoint counts as missing, which closes its interface. An invalid HostEndpoint must stay, because its
+        // interface would be open without it.
         let local = stored.filter(|resource| {
             node_of(resource) == Some(&self.node) && (is_valid || key.kind == Kind::HostEndpoint)
         });
         self.policies.on_endpoint(key, local.as_deref());
         if local.is_none() && key.kind == Kind::HostEndpoint {
-            // It may be created again before the next result.
+            // The binding is removed at once, because the endpoint may be created again before the next result.
             self.bindings.remove(&key.name);
             self.found_bindings.remove(&key.name);
         }
+
         let is_local = match local {
             Some(resource) => {
                 self.endpoints.insert(key.clone(), resource);
@@ -403,18 +421,20 @@ impl Calculator {
             }
             None => self.endpoints.remove(key).is_some(),
         };
+
         // The first and the last workload endpoint of the cluster change the rules of every node.
         let is_only_one = key.kind == Kind::WorkloadEndpoint && self.inputs.count(key.kind) < 2;
         if is_local || is_only_one { Changed::Structure } else { Changed::Members }
     }
 
-    /// A block is in no set of a selector.
+    /// Passes a block to `blocks`, and any other network set to `ip_sets`. No selector matches a block.
     fn on_network_set(&mut self, change: &ResourceChange) {
         let versions =
             [&change.before, &change.now].map(|version| version.as_ref().map(StoredResource::resource));
         let [before, now] =
             versions.map(|version| version?.block().filter(|block| applies_to(&block.metadata, &self.node)));
         self.blocks.on_change(before, now);
+
         let [before, now] = versions.map(|version| version.filter(|set| set.block().is_none()));
         if before.or(now).is_some() {
             self.ip_sets.on_resource(&change.key, now.cloned());
@@ -440,7 +460,8 @@ impl Calculator {
             _ => None,
         };
         let labels = profile.map(|profile| profile.spec.labels_to_apply.clone()).unwrap_or_default();
-        // Without the labels of an invalid profile, a policy that denies could lose its endpoints.
+
+        // An invalid profile loses its rules, but keeps its labels. Without them, a policy that denies could lose its endpoints.
         self.profiles.set(name, profile.filter(|_| is_valid));
         self.ip_sets.on_profile_labels(name, labels.clone());
         self.policies.on_profile_labels(name, labels);

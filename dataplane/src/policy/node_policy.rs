@@ -1,4 +1,5 @@
-//! Resolves settings, the endpoint of each interface, the policies of each endpoint, and the report. It keeps no state.
+//! Combines the stored objects into the policy of this node: its settings, the endpoint of each interface, the policies of each
+//! endpoint, and the report. This step keeps no state of its own.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::rc::Rc;
@@ -26,7 +27,7 @@ use crate::policy::renamed::Renamed;
 use crate::policy::selected::UsedSets;
 use crate::policy::settings::{self, NodeSettings};
 
-/// The result.
+/// The policy of this node, without the members of its IP sets.
 pub(crate) struct NodePolicy {
     pub(crate) structure: Structure,
     /// The IP sets that the rules use. Their kinds are not in `structure` yet.
@@ -39,7 +40,7 @@ pub(crate) struct NodePolicy {
     pub(crate) rule_bindings: Bindings,
 }
 
-/// The input.
+/// The parts of the `Calculator` from which a [`NodePolicy`] is calculated.
 pub(crate) struct NodePolicyInputs<'a> {
     pub(crate) node: &'a str,
     pub(crate) inputs: &'a Inputs,
@@ -65,12 +66,15 @@ impl NodePolicyInputs<'_> {
                 self.bindings,
             ))
         });
+
         let in_use = local_endpoints.in_use();
         self.policies.select(self.endpoints, &in_use);
         let mut resolved = self.resolve_endpoints();
+
         let not_enforced = self.not_enforced(&resolved);
         let mut report = self.report(&local_endpoints, &resolved, &not_enforced);
         report.settings = reported_settings;
+
         let mut node_policy = NodePolicy {
             structure: Structure::default(),
             sets: self.policies.used().sets.clone(),
@@ -79,23 +83,27 @@ impl NodePolicyInputs<'_> {
             local_endpoints: Arc::clone(&local_endpoints),
             rule_bindings: Bindings::new(),
         };
+
         resolved.retain(|key, _| in_use.contains(key));
         self.add_rules(resolved.values(), &mut node_policy);
-        node_policy.structure.endpoints =
+
+        let structure = &mut node_policy.structure;
+        structure.endpoints =
             resolved.into_iter().map(|(key, resolved)| (key.clone(), resolved.endpoint)).collect();
-        node_policy.structure.has_workloads = self.inputs.count(Kind::WorkloadEndpoint) > 0;
-        node_policy.structure.settings = settings;
-        node_policy.structure.cluster_access =
+        structure.has_workloads = self.inputs.count(Kind::WorkloadEndpoint) > 0;
+        structure.settings = settings;
+        structure.cluster_access =
             self.inputs.of_kind(Kind::ClusterAccess).find_map(|(_, object)| match object {
                 AnyResource::ClusterAccess(access) => Some(access.spec.parsed_nets()),
                 _ => None,
             });
-        self.add_nat(&mut node_policy.structure);
-        node_policy.structure.protected = self.protected(&local_endpoints);
-        node_policy.structure.interfaces = local_endpoints.interfaces.clone();
-        node_policy.structure.vrfs = local_endpoints.vrfs.clone();
-        node_policy.structure.any_interface = local_endpoints.any_interface.clone();
-        let renamed = Renamed::find(self.node, &node_policy.structure, self.interfaces, self.bindings);
+        structure.protected = self.protected(&local_endpoints);
+        structure.interfaces = local_endpoints.interfaces.clone();
+        structure.vrfs = local_endpoints.vrfs.clone();
+        structure.any_interface = local_endpoints.any_interface.clone();
+        self.add_nat(structure);
+
+        let renamed = Renamed::find(self.node, structure, self.interfaces, self.bindings);
         node_policy.report.renamed = renamed.gaps;
         node_policy.rule_bindings = renamed.bindings;
         node_policy
@@ -104,9 +112,7 @@ impl NodePolicyInputs<'_> {
     fn add_nat(&self, structure: &mut Structure) {
         let usable =
             self.inputs.of_kind(Kind::NatPolicy).filter(|(key, _)| self.inputs.problem(key).is_none());
-        let find = |key: &ResourceKey| {
-            self.inputs.of_kind(key.kind).find(|(other, _)| *other == key).map(|(_, object)| object)
-        };
+        let find = |key: &ResourceKey| self.inputs.get(key);
         structure.nat = NatPolicies::new(usable.map(|(_, object)| object)).of_host(self.node, find);
 
         if structure.nat.iter().any(|nat| nat.forward().is_some()) {
@@ -146,6 +152,7 @@ impl NodePolicyInputs<'_> {
             .filter(|(_, set)| is_network_set(set) && set.block().is_none())
             .map(|(key, set)| (key, self.with_inherited_labels(set)))
             .collect();
+
         let (mut shared, mut all) = (BTreeMap::new(), BTreeMap::new());
         for (key, endpoint) in self.endpoints {
             let Some((scopes, selected)) = self.policies.of_endpoint(key) else { continue };
@@ -161,15 +168,17 @@ impl NodePolicyInputs<'_> {
         all
     }
 
-    /// The first object that an endpoint depends on, and that is invalid or has fields of a newer version. The resolver has handled such
-    /// policies and profiles.
+    /// The first unusable object that an endpoint depends on: the endpoint itself, a tier of its policies, or a network set that their
+    /// rules select. `policy_resolver` has already handled unusable policies and profiles.
     fn unusable_object(
         &self,
         endpoint: &ResourceKey,
         ResolvedEndpoint { tiered, profiles, .. }: &ResolvedEndpoint<'_>,
         unusable_sets: &[(&ResourceKey, Labels)],
     ) -> Option<Refusal> {
+        // Usually no object is unusable.
         self.inputs.unusable().next()?;
+
         let policies = || {
             tiered
                 .scopes
@@ -177,9 +186,11 @@ impl NodePolicyInputs<'_> {
                 .flat_map(|scope| self.policies.of_scope(scope))
                 .filter(|policy| !policy.is_staged())
         };
+
         let tiers: BTreeSet<&str> =
             tiered.listed.lists().filter_map(|list| Some(&*list.iter().next()?.tier)).collect();
         let tiers = tiers.into_iter().map(|tier| ResourceKey::global(Kind::Tier, tier));
+
         let rules = || {
             policies()
                 .map(|policy| policy.prepared())
@@ -188,6 +199,7 @@ impl NodePolicyInputs<'_> {
         let sets = unusable_sets
             .iter()
             .filter(|(_, labels)| rules().any(|rules| rules.selects_addresses_of(labels)));
+
         let mut needed =
             std::iter::once(endpoint.clone()).chain(tiers).chain(sets.map(|(key, _)| (*key).clone()));
         needed.find_map(|key| {
@@ -203,8 +215,9 @@ impl NodePolicyInputs<'_> {
     fn with_inherited_labels(&self, resource: &AnyResource) -> Labels {
         let mut labels = labels_of(resource);
         for name in profiles_of(resource) {
-            let profile = self.inputs.of_kind(Kind::Profile).find(|(key, _)| key.name == name);
-            if let Some((_, AnyResource::Profile(profile))) = profile {
+            if let Some(AnyResource::Profile(profile)) =
+                self.inputs.get(&ResourceKey::global(Kind::Profile, name))
+            {
                 for (label, value) in &profile.spec.labels_to_apply {
                     labels.entry(label.clone()).or_insert_with(|| value.clone());
                 }
@@ -245,6 +258,7 @@ impl NodePolicyInputs<'_> {
         let NodePolicy { structure, sets, .. } = node_policy;
         structure.policies = Arc::clone(&self.policies.used().policies);
         structure.lists_by_selector = self.policies.used().lists_by_selector.clone();
+
         let (mut profiles, mut counted) = (BTreeSet::new(), HashSet::new());
         for resolved in endpoints {
             profiles.extend(&resolved.profiles);
@@ -255,6 +269,7 @@ impl NodePolicyInputs<'_> {
                 sets.count_lookups(Edit::Add, repeated.flat_map(|rules| rules.address_sets()));
             }
         }
+
         for prepared in profiles.into_iter().filter_map(|name| self.profiles.get(name)) {
             structure.profiles.extend(prepared.rules().cloned());
             sets.edit(Edit::Add, prepared);
@@ -286,6 +301,7 @@ impl NodePolicyInputs<'_> {
                 resolved.tiered.listed.clone(),
             ))
         });
+
         let (endpoints, policies) = endpoints.unzip();
         let refusals = self.inputs.refusals().chain(not_enforced.iter().cloned());
         let refusals = sorted(refusals.collect());
@@ -305,6 +321,7 @@ impl NodePolicyInputs<'_> {
             name: key.full_name(),
             reason: format!("cannot be enforced: {reason}"),
         });
+
         // The report lists the invalid objects already.
         let invalid: Vec<Refusal> = self.inputs.refusals().collect();
         let is_new =

@@ -12,11 +12,11 @@ use appliance_resources::{Kind, Labels, PolicySpec, PolicyType, Profile, Resourc
 use crate::policy::rule_scanner::{ScanError, SetSpec, scan};
 use crate::policy::rules::{Order, Rules, SetId, name_hash};
 
-/// The policies of one scope apply to the same endpoints.
+/// What decides to which endpoints a policy applies. All policies with the same scope apply to the same endpoints.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Scope {
     pub(crate) selector: Arc<str>,
-    /// Such policies have no effect on an endpoint that stands for all interfaces.
+    /// Whether the policy has `doNotTrack`. Such a policy has no effect on the endpoint `*`.
     pub(crate) is_untracked: bool,
 }
 
@@ -47,6 +47,7 @@ impl Policy {
         // Stored policies always have types; without them a policy applies to both directions.
         let applies =
             |direction| (spec.types.is_empty() || spec.types.contains(&direction)).then_some(direction);
+
         let policy = Policy {
             key: Arc::new(key.clone()),
             scope: Scope { selector, is_untracked: PolicyClass::Untracked.contains(spec) },
@@ -58,12 +59,13 @@ impl Policy {
             prepared: OnceLock::new(),
             packed: Box::default(),
         };
+
         let prepared =
             problem.unwrap_or_else(|| prepare(policy.without_rules(), &spec.ingress, &spec.egress));
         Policy { prepared: prepared.into(), ..policy }
     }
 
-    /// Keeps only the text of usable rules, which needs about a fifth of the memory.
+    /// Replaces the parsed rules by their JSON, which needs about a fifth of the memory. It does nothing if the policy is unusable.
     pub(crate) fn pack(&mut self, spec: &PolicySpec) {
         if self.problem().is_none()
             && let Ok(text) = serde_json::to_vec(&[&spec.ingress, &spec.egress])
@@ -166,6 +168,7 @@ fn prepare(mut rules: Rules, ingress: &[Rule], egress: &[Rule]) -> Prepared {
         (Ok(ingress), Ok(egress)) => (ingress, egress),
         (Err(reason), _) | (_, Err(reason)) => return Prepared::Unsupported { reason },
     };
+
     let sets = sets.into_iter().map(|(id, spec)| (id, Arc::new(spec))).collect();
     Prepared::Ready { rules: Arc::new(rules), sets }
 }

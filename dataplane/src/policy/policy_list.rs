@@ -1,7 +1,7 @@
-//! Policies in the order of their evaluation.
+//! A list of policies in the order of their evaluation, which is cheap to copy and to change.
 //!
-//! A list consists of chunks, which its clones share, so a change copies only one of them. The names of the policies decide where
-//! chunks begin. So equal lists have equal chunks, whatever edits have led to them.
+//! The list consists of *chunks* of about 200 policies. Clones share them, so a change copies only one chunk. A new chunk begins at
+//! each policy whose name has a hash that is divisible by 200. So equal lists have equal chunks, whatever edits have led to them.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -22,6 +22,7 @@ pub(crate) enum Edit {
 }
 
 impl Edit {
+    /// Adds 1 to a count, or subtracts 1.
     pub(crate) fn count(self, count: &mut usize) {
         match self {
             Edit::Add => *count += 1,
@@ -30,7 +31,8 @@ impl Edit {
     }
 }
 
-/// Policies by rank. It counts those with certain rules, so that no change searches for them.
+/// Policies in the order of their evaluation. The fields after `chunks` count the policies with a certain property, so that questions
+/// such as [`PolicyList::has_pass`] need no search.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PolicyList {
     len: usize,
@@ -45,6 +47,7 @@ pub struct PolicyList {
 }
 
 impl PolicyList {
+    /// Adds or removes a policy. It does nothing if the list already has it, or lacks it.
     pub(crate) fn edit(&mut self, edit: Edit, policy: &Arc<Rules>) {
         let at = self.chunks.partition_point(|chunk| chunk.0[0].by_rank(policy).is_le()).saturating_sub(1);
         let policies = self.chunks.get(at).map_or(&[][..], |chunk| &chunk.0);
@@ -53,6 +56,7 @@ impl PolicyList {
             (Edit::Remove, Ok(place)) => self.remove(at, place),
             _ => return,
         }
+
         let counts = [
             (true, &mut self.len),
             (policy.has_pass(PolicyType::Ingress), &mut self.passing_ingress),
@@ -66,6 +70,7 @@ impl PolicyList {
         counts.into_iter().filter(|(applies, _)| *applies).for_each(|(_, count)| edit.count(count));
     }
 
+    /// Inserts a policy at a place in the chunk `at`, and splits that chunk if necessary.
     fn insert(&mut self, at: usize, place: usize, policy: Arc<Rules>) {
         let Some(chunk) = self.chunks.get_mut(at) else {
             return self.chunks.push(Arc::new(Chunk(vec![policy])));
@@ -80,6 +85,7 @@ impl PolicyList {
         }
     }
 
+    /// Removes a policy from the chunk `at`. If it has begun that chunk, the rest joins the previous one.
     fn remove(&mut self, at: usize, place: usize) {
         Arc::make_mut(&mut self.chunks[at]).0.remove(place);
         if place == 0 && at > 0 {
@@ -114,7 +120,8 @@ impl PolicyList {
         }
     }
 
-    /// Whether the list leaves the packets of a class alone unless a rule allows them, whatever the default action of its tier is.
+    /// Whether the list only opens forwarded ports, as the policies of `allow --address` do. Then its tier denies no forwarded packet
+    /// at its end, whatever its default action is.
     pub(crate) fn only_opens(&self, class: PolicyClass) -> bool {
         class == PolicyClass::Forward && self.opening_addresses == self.len
     }
@@ -136,7 +143,7 @@ impl PolicyList {
     }
 }
 
-/// At least one policy.
+/// Consecutive policies of a list. There is at least one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Chunk(Vec<Arc<Rules>>);
 

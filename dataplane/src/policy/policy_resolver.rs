@@ -21,7 +21,7 @@ use crate::policy::prefix_set::outermost;
 use crate::policy::profiles::Profiles;
 use crate::policy::selected::Selected;
 
-/// The policies of an endpoint in their tiers. All endpoints with the same scopes share it.
+/// The policies of an endpoint, sorted into their tiers. All endpoints with the same scopes share one.
 pub(crate) struct Tiered<'a> {
     pub(crate) scopes: &'a Scopes,
     /// The policies for the report, which include those that cannot be enforced.
@@ -60,6 +60,7 @@ impl<'a> Tiered<'a> {
         let mut lists = self.selected.enforced.clone();
         for (key, staged) in &self.selected.staged {
             lists.edit(Edit::Add, staged);
+
             let replaced = key
                 .kind
                 .enforced_kind()
@@ -74,6 +75,7 @@ impl<'a> Tiered<'a> {
                 }
             }
         }
+
         self.endpoint.staged = lists.sorted(tiers);
         self.endpoint.staged.retain(|_, tiers| {
             tiers.iter().any(|tier| tier.ingress.has_staged() || tier.egress.has_staged())
@@ -123,9 +125,12 @@ pub(crate) fn resolve<'a>(
         problem: String::new(),
         refusals: refs.iter().filter_map(|profile| missing(profile, &endpoint.key(), profiles)).collect(),
     };
+
     resolved.refusals.extend(
         all.without_effect(&endpoint.key(), endpoint).map(|policy| untracked_on_any(policy, endpoint)),
     );
+
+    // An unusable policy closes the endpoint.
     for policy in tiered.selected.unusable.values() {
         let Some(reason) = policy.problem() else { continue };
         let name = format!("{} {}", policy.key.kind, policy.key.full_name());
@@ -135,6 +140,7 @@ pub(crate) fn resolve<'a>(
         resolved.endpoint.denied.insert(PolicyClass::Normal);
         resolved.endpoint.denied.extend(policy.applies_on_forward.then_some(PolicyClass::Forward));
     }
+
     let absent: Vec<&str> = refs.iter().filter_map(ProfileRef::absent).collect();
     if !absent.is_empty() && resolved.problem.is_empty() {
         resolved.problem = format!("no profile {}: packets that reach it are denied", absent.join(", "));

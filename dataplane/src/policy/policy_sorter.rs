@@ -46,6 +46,7 @@ impl TierLists {
             }
             None => values_without_object(name),
         };
+
         let mut sorted = BTreeMap::<PolicyClass, Vec<EndpointTier>>::new();
         for ((class, name), Directions { ingress, egress }) in self.0.clone() {
             let default_action = order_and_action(&name).map_or(TierAction::Deny, |(_, action)| action);
@@ -56,6 +57,7 @@ impl TierLists {
                 egress,
             });
         }
+
         let order = |tier: &EndpointTier| Order::new(order_and_action(&tier.name).map(|(order, _)| order));
         for tiers in sorted.values_mut() {
             tiers.sort_unstable_by(|left, right| {

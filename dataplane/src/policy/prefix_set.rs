@@ -5,6 +5,9 @@
 //! the kernel, and a set of single addresses stays a hash set, which is the cheapest to change.
 //!
 //! A change costs O((1 + k) log n), where k is the number of members inside the changed prefix.
+//!
+//! A *contributor* is one occurrence of a prefix, in a network set or an endpoint. With the contributors 10.0.0.0/8 and 10.1.0.0/16,
+//! the kernel has only the first, and the second is *hidden*. It appears in the kernel when the first is removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -21,7 +24,7 @@ pub(crate) struct PrefixSet {
     elements: Elements,
     /// How many of `elements` are prefixes rather than single addresses.
     prefixes: usize,
-    /// The contributors that `elements` does not stand for: of prefixes inside others, and of repeated ones. Never 0.
+    /// The number of hidden contributors of each prefix, which is never 0. A repeated prefix is hidden too.
     hidden: BTreeMap<IpNet, u32>,
 }
 
@@ -31,6 +34,7 @@ impl PrefixSet {
         if self.is_covered(&net) {
             return self.hide(net);
         }
+
         let following = self.elements.iter_from(Element::Net(net)).filter_map(Element::net);
         let inside: Vec<IpNet> = following.take_while(|member| net.contains(member)).collect();
         for member in inside {
@@ -129,6 +133,8 @@ impl NetsChange {
             nets.sort_unstable();
             nets
         });
+
+        // Both lists are sorted, so one pass removes what they have in common.
         let (mut old, mut removed) = (old.into_iter().peekable(), Vec::new());
         added.retain(|net| {
             removed.extend(std::iter::from_fn(|| old.next_if(|earlier| earlier < net)));

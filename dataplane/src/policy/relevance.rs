@@ -1,7 +1,8 @@
-//! Finds the hosts whose rules a change of an object can affect, without their interfaces. In doubt, a host is affected.
+//! Finds the hosts whose rules a change of an object can affect. The API uses this to say which hosts still lack a change. The
+//! interfaces of the hosts are not known here, so a host counts as affected in case of doubt.
 //!
-//! The current objects are enough to judge a series of past changes. If a host had other labels or policies in between, the last
-//! change of those affects it, so the series does too.
+//! The current objects are enough to judge a series of past changes. If a host had other labels or policies in between, then the series
+//! also contains the change that has ended that state, and this change affects the host.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -92,8 +93,8 @@ impl<'a> Relevance<'a> {
         endpoints.flat_map(|endpoint| self.with_changed_peers(None, Some(endpoint))).collect()
     }
 
-    /// The hosts that can be affected if a member gets other addresses. Its connections are always open, which makes a difference only
-    /// where they could be closed.
+    /// The hosts that can be affected if a member gets other addresses. Each host always permits connections to members, so this
+    /// matters only where something else could close them.
     pub fn of_member(&self) -> HostNames<'a> {
         if self.objects.keys().any(|key| key.kind == Kind::ClusterAccess) {
             return self.all_hosts();

@@ -1,6 +1,7 @@
-//! Finds the interfaces that a Deny rule or a failsafe port has matched, and no longer matches because they have another name.
+//! Warns if a Deny rule or a failsafe port has stopped matching an interface because that interface has another name. For example,
+//! `deny --on eth1` denies nothing after udev has renamed `eth1` to `ens4`.
 //!
-//! An interface that never existed may still appear, and a VPN may be down, so absence alone is no gap. What a list of patterns has
+//! A missing interface alone causes no warning, because it may still appear, or belong to a VPN that is down. What a list of patterns has
 //! matched is remembered among the `bindings`, which survive a reboot.
 
 use std::collections::BTreeMap;
@@ -18,14 +19,14 @@ use crate::policy::desired::Structure;
 /// Upper limit for the gaps in a report.
 const GAPS_MAX: usize = 16;
 
-/// What names some interfaces.
+/// The kind of rule that names some interfaces.
 enum User<'a> {
     /// The first policy or profile with such a Deny rule.
     Deny(&'a str),
     Failsafe,
 }
 
-/// The gaps, and what the next search needs to know.
+/// The warnings for the report, and the interfaces that each list of patterns has matched so far.
 #[derive(Default)]
 pub(super) struct Renamed {
     pub(super) gaps: Vec<Gap>,
@@ -47,6 +48,7 @@ impl Renamed {
                 }
             }
         }
+
         let mut of_failsafes = Vec::new();
         if !structure.endpoints.is_empty() {
             of_failsafes
@@ -60,7 +62,8 @@ impl Renamed {
             if admits(patterns, Some(ANY)) {
                 continue;
             }
-            // No endpoint has a blank in its name.
+
+            // The blank keeps this key apart from the names of endpoints.
             let key = format!("on {}", patterns.join(","));
             let mut binding = earlier.get(&key).cloned().unwrap_or_default();
             if let Some(change) = find_change(patterns, interfaces, &mut binding)
@@ -81,9 +84,13 @@ fn find_change(patterns: &[String], interfaces: &Interfaces, binding: &mut Bindi
     let (ports, matching): (Vec<_>, Vec<_>) =
         matching.into_iter().partition(|(_, one)| one.port_of.is_some());
     binding.add(&matching);
+
+    // A remembered interface has a name that the patterns do not match.
     if let Some((name, _)) = others.iter().find(|(name, interface)| binding.has(name, Some(interface))) {
         return Some(format!("the interface {} is called {name} now", patterns.join(" or ")));
     }
+
+    // A named interface has become a port of a bridge or a bond.
     for (name, port) in ports {
         if let Some(parent) = &port.port_of
             && patterns.contains(name)
@@ -93,7 +100,8 @@ fn find_change(patterns: &[String], interfaces: &Interfaces, binding: &mut Bindi
         }
     }
 
-    // After a reboot, nothing identifies a virtual interface. It may be any one that is new.
+    // A matched interface is gone, and a new one has appeared. They may be the same, because nothing identifies a virtual interface
+    // after a reboot.
     let is_lost = |pattern: &&String| {
         binding.names.iter().any(|name| matches(pattern, name))
             && !interfaces.keys().any(|name| matches(pattern, name))

@@ -104,12 +104,14 @@ fn scan_rule(
     if http.is_some() {
         return Err(ScanError::Http);
     }
+
     let has_port_numbers =
         |entity: &EntityRule| entity.ports.iter().chain(&entity.not_ports).any(|port| !port.is_named());
     let supports_ports = protocol.is_some_and(|protocol| protocol.supports_ports());
     if !supports_ports && (has_port_numbers(source) || has_port_numbers(destination)) {
         return Err(ScanError::PortsWithoutProtocol);
     }
+
     let mut scan = |entity| scan_entity(entity, *protocol, namespace, rule.has_exception(), sets);
     Ok(PolicyRule {
         action: *action,
@@ -170,17 +172,20 @@ fn scan_entity(
     if services.is_some() {
         return Err(ScanError::Services);
     }
+
     let mut need = |spec: SetSpec| {
         let id = spec.id();
         sets.insert(id.clone(), spec);
         id
     };
+
     let positive = positive_selector(entity, namespace)?;
     let negative = parse_selector(not_selector)?;
     let (set, not_set) = match (positive.clone(), negative) {
         (Some(positive), Some(negative)) if !has_exception => (Some(positive.and(negative.negated())), None),
         (positive, negative) => (positive, negative),
     };
+
     let port_owners = positive.unwrap_or_else(Selector::all);
     let mut named = |ports: &[Port]| -> Vec<SetId> {
         let names = ports.iter().filter_map(|port| match port {
@@ -192,6 +197,7 @@ fn scan_entity(
         names.map(|name| need(spec(name))).collect()
     };
     let (named_ports, not_named_ports) = (named(ports), named(not_ports));
+
     Ok(EntityMatch {
         nets: parse_nets(nets)?,
         not_nets: parse_nets(not_nets)?,
@@ -259,6 +265,7 @@ pub(crate) fn policy_selector(spec: &PolicySpec, namespace: Option<&str>) -> Res
     if let Some(namespace) = namespace {
         parts.push(in_namespace(namespace)?);
     }
+
     let rewrite = |parts: &mut Vec<Selector>, label| {
         parts.iter_mut().for_each(|part| *part = part.with_all_as(label));
     };

@@ -24,7 +24,7 @@ pub struct Rules {
     /// For outgoing packets.
     pub egress: Vec<PolicyRule>,
     order: Order,
-    /// Decides where the sections of a long list end.
+    /// The hash of its name, which decides whether it begins a chunk or a section of a long list.
     pub(crate) name_hash: u32,
     /// The hash of the policy's selector: its key in `Structure::lists_by_selector`.
     pub(crate) selector_hash: u32,
@@ -85,7 +85,7 @@ impl Rules {
         self.rules(direction).iter().any(|rule| rule.action == Action::Pass)
     }
 
-    /// Whether it has only Allow rules for dialled addresses, as the policy of `allow --address` has.
+    /// Whether it has only Allow rules for the destination before NAT, as the policy of `allow --address` has.
     pub(crate) fn only_opens_addresses(&self) -> bool {
         let opens = |rule: &PolicyRule| rule.is_before_nat && rule.action == Action::Allow;
 
@@ -143,7 +143,8 @@ pub struct PolicyRule {
     pub source: EntityMatch,
     /// Conditions on the destination.
     pub destination: EntityMatch,
-    /// Whether those are for the destination that the client has dialled. Then they are only networks and port numbers.
+    /// Whether `destination` is compared with the address and port that the client has used, before NAT. It then has only networks and
+    /// port numbers.
     pub is_before_nat: bool,
 }
 

@@ -1,4 +1,5 @@
-//! What is kept about the policies of some endpoints, so that a change need not read the other policies.
+//! Collections of policies that are updated one policy at a time, so that a change need not read the other policies. `Selected` has
+//! those of one endpoint, and `Used` those of all endpoints with an interface.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,7 +42,7 @@ impl Selected {
 pub(crate) struct Used {
     pub(crate) policies: Arc<PolicyList>,
     pub(crate) sets: UsedSets,
-    /// By the hash of a selector: how many different lists have its policies.
+    /// For each selector, by its hash: how many different lists contain its policies.
     pub(crate) lists_by_selector: BTreeMap<u32, usize>,
 }
 
@@ -61,9 +62,9 @@ pub(crate) struct UsedSets(pub(crate) BTreeMap<SetId, UsedSet>);
 #[derive(Clone, Debug)]
 pub(crate) struct UsedSet {
     pub(crate) spec: Arc<SetSpec>,
-    /// The policies and profiles that need it.
+    /// The number of policies and profiles that need it. The set is removed with the last one.
     pub(crate) owners: usize,
-    /// The rules that look up an address in it.
+    /// The number of rules that look up an address in it.
     pub(crate) lookups: usize,
 }
 

@@ -1,6 +1,9 @@
 //! Calculates what the network sets of a cluster cost a node, so that the API can refuse a change that needs too much.
 //!
-//! It assumes a node to which all policies apply.
+//! The unit is the time and memory for one network in a kernel set. For example, if three selectors match a set of 100 networks, each
+//! gets a copy. The overhead is then 203: two extra copies, and one for each match. `shared_sets` decides what is copied.
+//!
+//! The calculation assumes a node to which all policies apply. [`cost`] evaluates all selectors, and [`Totals`] gives quick upper bounds.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -65,7 +68,7 @@ impl SetUse {
     }
 }
 
-/// Sums over objects. They can follow a change without a look at the other objects.
+/// Sums over all objects. A change can update them without reading the other objects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
     /// The networks in all network sets.
@@ -122,10 +125,11 @@ pub struct Cost {
     pub if_copied: usize,
 }
 
-/// The result is too low once `may_continue` returns false.
+/// Calculates the cost of these objects. It stops early if `may_continue` returns false, and the result is then too low.
 pub fn cost(objects: &[Arc<SetUse>], may_continue: &dyn Fn() -> bool) -> Cost {
     let mut index: LabelIndex<SetId, usize> = LabelIndex::default();
     let mut uses: BTreeMap<&SetId, usize> = BTreeMap::new();
+    // The sizes of the network sets, by their own labels and their profiles.
     let mut sizes: BTreeMap<(&Labels, &[String]), Vec<usize>> = BTreeMap::new();
     for object in objects {
         if let Some(name) = &object.profile {
@@ -139,7 +143,9 @@ pub fn cost(objects: &[Arc<SetUse>], may_continue: &dyn Fn() -> bool) -> Cost {
             sizes.entry((&object.labels, &object.parents)).or_default().push(networks);
         }
     }
-    // One item at a time, because the matches of all items can be more than the memory holds.
+
+    // Find the selectors of each group of network sets, as a bit set. The index holds one item at a time, because the matches of all
+    // items may not fit into memory.
     let positions: BTreeMap<&SetId, usize> = uses.keys().copied().zip(0..).collect();
     let mut classes: BTreeMap<Vec<u64>, BTreeMap<Labels, usize>> = BTreeMap::new();
     let (mut matches, mut copies) = (0, 0);
@@ -155,6 +161,8 @@ pub fn cost(objects: &[Arc<SetUse>], may_continue: &dyn Fn() -> bool) -> Cost {
         let labels = index.labels(&0).cloned().unwrap_or_default();
         *classes.entry(matched).or_default().entry(labels).or_default() += networks;
     }
+
+    // A class has the groups that the same selectors match.
     let of_class = |(matched, groups): (&Vec<u64>, &BTreeMap<Labels, usize>)| -> usize {
         let used = uses.values().enumerate().filter(|(at, _)| matched[at / 64] >> (at % 64) & 1 == 1);
         let groups = groups.iter().map(|(labels, networks)| Group { labels, networks: *networks });

@@ -1,8 +1,11 @@
 //! Decides which network sets are stored once for all selectors, and which are copied into the set of each selector.
 //!
-//! Network sets with the same labels are a group: no selector can separate them. Groups that the same selectors match are
-//! joined, so a rule needs few lookups also for many network sets. A shared set is named after the labels of its groups. So it
-//! stays in the kernel unless a selector separates them, and it never gets a member that a rule which uses it does not select.
+//! For example, ten selectors that match a list of 100,000 networks would need a million members. With a shared set, the kernel has the
+//! list once, and each rule makes one more lookup.
+//!
+//! A *group* has the network sets with the same labels, which no selector can separate. Groups that the same selectors match are
+//! joined into a *part*, so a rule needs few lookups even for many network sets. A shared set is named after the labels of its groups.
+//! So it stays in the kernel until a selector separates them, and it never gets a member that one of its rules does not select.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +32,7 @@ pub(crate) struct Part<'a> {
     pub(crate) groups: Vec<Group<'a>>,
     /// `None` if each selector has a copy.
     pub(crate) shared: Option<SetId>,
-    /// The copies after the first, or [`LOOKUP_COST`] for each rule that looks into the shared set.
+    /// What the part costs beyond one copy: the further copies, or [`LOOKUP_COST`] for each rule that uses the shared set.
     pub(crate) overhead: usize,
 }
 
@@ -43,6 +46,7 @@ pub(crate) fn parts<'a>(groups: Vec<Group<'a>>, uses: &[usize]) -> Vec<Part<'a>>
         let overhead = if shared.is_some() { lookups } else { copies.saturating_sub(networks) };
         Part { groups: hashed.into_iter().map(|(_, group)| group).collect(), shared, overhead }
     };
+
     let hashed: BTreeMap<Hash, Group<'a>> =
         groups.into_iter().map(|group| (hash(group.labels), group)).collect();
     let mut joined = Vec::new();

@@ -137,7 +137,8 @@ pub(super) fn never_blocked(table: &mut Table<'_>) -> Vec<Rule> {
     let mut rules = nat::to_whole_addresses(table, &Purpose::Blocked.into(), &[Expr::Counter, Expr::drop()]);
     rules.extend(always_open_inbound(table));
     rules.extend(members(table, Side::Source));
-    // A host behind this one can have the same ports.
+
+    // Before routing, a packet to a port of the cluster can be for another host behind this one. That packet must stay blocked.
     for rule in
         rules.iter_mut().filter(|rule| rule.label().parse() == Ok(RuleLabel::Plain(Purpose::ClusterPorts)))
     {

@@ -1,4 +1,4 @@
-//! A change of blocks as commands that continue a saved script.
+//! Writes a change of blocks as nft commands, which `last_script` appends to the saved script.
 //!
 //! nft runs the whole file as one transaction, so a boot has the same result as with a script of the new ruleset.
 //! `TableSummary::of_script` reads these commands too.
@@ -11,7 +11,8 @@ use crate::rule_renderer::{blocks, names};
 
 pub(super) struct BlockChanges {
     pub(super) commands: String,
-    /// The members of the interval sets that get further ones. nft sorts such a set again for each command.
+    /// The total size of the interval sets that the commands change. It measures their cost at boot, because nft sorts such a set again
+    /// for each command.
     pub(super) sorted_members: usize,
 }
 
@@ -21,11 +22,14 @@ impl BlockChanges {
         if without_blocks(old) != without_blocks(new) {
             return None;
         }
+
         let table = &new.table;
         let mut changes = BlockChanges { commands: String::new(), sorted_members: 0 };
         // The sets and chains that are written with their whole content.
         let mut written = Ruleset::new(table);
         let deleted = deleted_sets(old, new);
+
+        // A chain that uses a deleted set must be flushed first, and written again afterwards.
         let is_kept = |name: &str, chain: &Chain| {
             let mut sets = chain.rules.iter().flat_map(|rule| &rule.exprs).filter_map(Expr::set);
             old.chains.get(name) == new.chains.get(name) && !sets.any(|set| deleted.contains(set))
@@ -40,12 +44,14 @@ impl BlockChanges {
                 written.chains.insert(name.clone(), chain.clone());
             }
         }
+
         for name in old.chains.keys().filter(|name| !new.chains.contains_key(*name)) {
             changes.push("delete chain", table, name);
         }
         for name in &deleted {
             changes.push("delete set", table, name);
         }
+
         for (name, set) in &new.sets {
             match old.sets.get(name) {
                 Some(earlier) if !deleted.contains(name.as_str()) => {

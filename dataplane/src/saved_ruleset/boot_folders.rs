@@ -1,4 +1,4 @@
-//! The folders from which the next boot can load the rules, and why the current rules are missing there.
+//! Tracks whether the rules can be saved in each folder from which the next boot loads them. The report of the node shows the errors.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,8 +1,8 @@
 //! Checksums of files and lines, to recognize damaged ones.
 //!
 //! The last line of a file is a comment with the checksum of all lines before it. nft accepts such a file, and the
-//! boot unit (`images/appliance-firewall.service`) checks it with `sha256sum`. A line can end with its own, shorter
-//! checksum. A file that has grown also has the checksums of its earlier versions.
+//! boot unit (`images/appliance-firewall.service`) checks it with `sha256sum`. A file to which changes were
+//! appended has such a line after each change. A file with a single line has a shorter checksum at the end of that line.
 
 use std::io::{self, Read};
 

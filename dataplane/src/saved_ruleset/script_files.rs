@@ -94,8 +94,8 @@ impl SavedScripts {
     }
 }
 
-/// Reads both scripts. Those with a valid checksum are first, then the newer one. A script without a checksum, from an
-/// older version, must at least be complete: nft would load its beginning as an empty table.
+/// Reads both scripts, the best one first: a valid checksum counts most, and then the age. A script without a valid checksum is used
+/// only if it is complete, because nft would load its beginning as an empty table.
 pub(super) fn read(directory: &Path) -> Result<Vec<SavedScript>, ScriptFileError> {
     let (mut scripts, mut problem) = (Vec::new(), None);
     for name in [RULESET_FILE, PREVIOUS_FILE] {
@@ -163,7 +163,8 @@ fn write_new(path: &Path, text: &str) -> io::Result<RunningChecksum> {
     Ok(written)
 }
 
-/// The revision on disk must not be older than the script.
+/// Flushes the file of the revision. Call it before a script is written, because the revision on disk must not be older than the
+/// script.
 pub(super) fn sync_revision(directory: &Path) -> io::Result<()> {
     if let Ok(revision) = File::open(directory.join(REVISION_FILE)) {
         revision.sync_all()?;

@@ -44,7 +44,7 @@ struct Change {
     /// Counts the changes, because several can have the same revision.
     number: u64,
     record: RevisionRecord,
-    /// Whether no other change waits for the same save.
+    /// Whether it is the first change since the last save. Only then may the probe of the folders allocate a file.
     is_first_unsaved: bool,
 }
 
@@ -169,6 +169,7 @@ fn dedicated_threads() -> Handle {
     runtime.as_ref().map_or_else(Handle::current, |runtime| runtime.handle().clone())
 }
 
+/// The task that writes the revision of each change, until the sender is dropped.
 async fn write_revisions(
     directory: PathBuf,
     threads: Handle,
@@ -194,6 +195,7 @@ async fn write_revisions(
     }
 }
 
+/// The task that saves each ruleset, and retries after a failure. When the sender is dropped, it makes one last attempt.
 async fn write_rulesets(
     directory: PathBuf,
     threads: Handle,
@@ -244,7 +246,7 @@ async fn write_rulesets(
     }
 }
 
-/// Does nothing after a newer change, which the saved ruleset lacks.
+/// Notes that the change with this number is on disk. It does nothing if there is a newer change, which the saved ruleset lacks.
 fn mark_saved(change: &watch::Sender<Change>, number: u64) {
     change.send_if_modified(|change| {
         let saved = change.number == number && !change.record.saved;

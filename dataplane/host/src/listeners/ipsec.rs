@@ -1,4 +1,5 @@
-//! The peers with which the kernel exchanges ESP or AH, from xfrm. The keys in its answers are not read.
+//! Finds the IPsec peers of this host, with which the kernel exchanges ESP or AH. It reads the states and policies of xfrm, and ignores
+//! the keys in them.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -43,6 +44,7 @@ pub fn list(own: &BTreeSet<IpAddr>) -> io::Result<BTreeSet<Listener>> {
     let mut socket = Socket::open(Some(XFRM))?;
     let mut plain = BTreeSet::new();
     let mut encapsulated = BTreeSet::new();
+
     let add_state = |answer: Message<'_>| {
         let Some(listener) = read(answer.payload, &STATE, own) else { return };
         let attributes = answer.payload.get(STATE.bytes..).unwrap_or_default();
@@ -53,6 +55,7 @@ pub fn list(own: &BTreeSet<IpAddr>) -> io::Result<BTreeSet<Listener>> {
         }
     };
     socket.ask(GET_STATES, NLM_F_DUMP, |_| {}, add_state)?;
+
     let add_policy = |answer: Message<'_>| {
         let attributes = answer.payload.get(POLICY_BYTES..).unwrap_or_default();
         for template in attribute(attributes, TEMPLATES).unwrap_or_default().chunks_exact(TEMPLATE.bytes) {
@@ -67,11 +70,13 @@ pub fn list(own: &BTreeSet<IpAddr>) -> io::Result<BTreeSet<Listener>> {
     Ok(plain)
 }
 
+/// The listener for a state or a template. `None` if it is for another protocol.
 fn read(bytes: &[u8], layout: &Layout, own: &BTreeSet<IpAddr>) -> Option<Listener> {
     let protocol = *bytes.get(layout.protocol)?;
     if !PROTOCOLS.contains(&protocol) {
         return None;
     }
+
     let family = match u16::from_ne_bytes(*bytes.get(layout.family..)?.first_chunk()?) {
         AF_INET => Family::V4,
         _ => Family::V6,
@@ -79,6 +84,7 @@ fn read(bytes: &[u8], layout: &Layout, own: &BTreeSet<IpAddr>) -> Option<Listene
     let length = family.select(4, 16);
     let source = ip_address(bytes.get(layout.source..layout.source + length)?)?;
     let destination = ip_address(bytes.get(layout.destination..layout.destination + length)?)?;
+
     let (address, peer) = if own.contains(&destination) {
         (destination, source)
     } else if own.contains(&source) {

@@ -1,4 +1,5 @@
-//! Collects the facts by which `HostNetwork::find_bridges` recognises bridges, and finds out which of them are filtered.
+//! Collects the facts from which `HostNetwork::find_bridges` tells what is behind each bridge, such as Docker's containers. It also
+//! finds the bridges whose packets br_netfilter shows to the firewall.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -20,7 +21,8 @@ pub(super) struct BridgeFacts {
     /// The generation of the ruleset that `networks` is from.
     generation: Option<u32>,
     networks: ContainerNetworks,
-    /// The indexes of the bridges with containers. Docker removes its rules during a restart, while its containers can keep running.
+    /// The indexes of the bridges that had containers at the last reading. They are remembered because Docker removes its rules during
+    /// a restart, while its containers can keep running.
     known: BTreeSet<u32>,
 }
 

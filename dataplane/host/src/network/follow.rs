@@ -1,4 +1,5 @@
-//! Adds the found bridges to the interfaces that the dataplane gets.
+//! Adds to each bridge what is behind it, such as containers, before the dataplane gets the interfaces. This is needed only for a
+//! bridge whose name does not tell, unlike `docker0`.
 //!
 //! The result also depends on routes and on other tables, so it is polled. Docker and Podman write their rules just after they have
 //! created a bridge, so the intervals are short at first.
@@ -17,7 +18,8 @@ use crate::interfaces::Interfaces;
 const INTERVAL_MIN: Duration = Duration::from_millis(25);
 const INTERVAL_MAX: Duration = Duration::from_secs(1);
 
-/// Passes each value of `listed` on. The first one already has its bridges, so that a restart of the node opens none of them.
+/// Sends each value of `listed` to `completed`, with `Interface::found` filled in. Even the first value waits for that, so that a
+/// restart of the node opens no bridge.
 pub async fn follow_bridges(
     mut reader: NetworkReader,
     mut listed: watch::Receiver<Option<Interfaces>>,

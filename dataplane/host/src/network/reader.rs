@@ -34,7 +34,8 @@ pub struct NetworkReader {
     nat: Option<NatReader>,
     bridges: BridgeFacts,
     network: HostNetwork,
-    /// What the cluster stores of the DNAT rules for arriving packets and for own connections, once it is calculated.
+    /// The outline of the DNAT rules that the cluster stores, for arriving packets and for the host's own connections. `None` until it
+    /// is needed after a change.
     stored_nat: Option<[Vec<NatRule>; 2]>,
     /// The names of the interfaces by index, which a rename does not change.
     names: BTreeMap<u32, String>,
@@ -71,6 +72,7 @@ impl NetworkReader {
             self.stored_nat.get_or_insert_with(|| [network.stored_nat(), network.stored_output_nat()]);
         let [nat, output_nat] = stored.clone();
 
+        // The outline replaces the full rules for a moment, so that the summary does not copy them.
         let all = (
             std::mem::replace(&mut network.nat, nat),
             std::mem::replace(&mut network.output_nat, output_nat),
@@ -146,7 +148,8 @@ impl NetworkReader {
         self.network.forwards_ipv6 = forwarding::is_on_for_ipv6();
     }
 
-    /// After a failure, the last reading is the best knowledge about everything but NAT.
+    /// Reads the facts about the tables of other programs. After a failure, their NAT counts as unknown, and the other facts keep their
+    /// last values.
     fn read_other_tables(&mut self) {
         let opened = self.nat.take().map_or_else(NatReader::open, Ok);
 

@@ -78,6 +78,8 @@ pub(super) fn read(network: &HostNetwork, names: &BTreeMap<u32, String>) -> io::
             }
             None => routes.extend(routes_of_links(network, any)),
         }
+
+        // The rules that every host has are left out.
         let messages = list(GET_RULE, family)?.unwrap_or_default();
         let mut listed: Vec<RoutingRule> =
             messages.iter().filter_map(|bytes| Entry::parse(bytes, any)?.rule()).collect();
@@ -218,6 +220,8 @@ impl Entry<'_> {
             || self.number(MARK).is_some_and(|mark| mark != 0)
             || OTHER_CONDITIONS.iter().any(|kind| attribute(self.attributes, *kind).is_some());
         let all = IpNet::new_assert(self.from.addr(), 0).trunc();
+
+        // A usual packet never meets a special condition. So such a rule never applies to it, or always if the rule is inverted.
         match (is_special, rule.is_inverted) {
             (false, _) => Some(rule),
             (true, false) => None,

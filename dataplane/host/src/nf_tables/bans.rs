@@ -1,6 +1,7 @@
-//! Finds the rules of other tables that drop the packets of one client because of its address.
+//! Finds the *bans* of one client: the rules of other tables that drop its packets because of its address, as those of fail2ban do.
 //!
-//! A rule with a condition that is not understood is no ban, and no exception from one.
+//! An earlier rule that accepts some packets of the client is an exception from the ban. A rule with a condition that is not understood
+//! is ignored: it counts neither as a ban nor as an exception.
 
 use std::net::IpAddr;
 
@@ -28,7 +29,7 @@ const DNAT_PRIORITY: i32 = -100;
 
 /// The other tables, as far as they concern one client.
 pub struct ClientRules {
-    /// Each set of sources has only the client, or nothing.
+    /// The tables. Each set of source addresses is reduced to the client, or is empty if it lacks the client.
     pub(super) ruleset: Ruleset,
     pub(super) client: IpAddr,
 }
@@ -168,6 +169,7 @@ impl<T: Chains> Walk<'_, T> {
         }
     }
 
+    /// Records a ban, unless an earlier rule lets all of its packets pass.
     fn add(&mut self, by: ForeignDrop, Way { conditions, .. }: Way, returned: &[Vec<NatCondition>]) {
         let unless = [&self.accepted[..], returned].concat();
         let takes_all = |earlier: &Vec<NatCondition>| earlier.iter().all(|one| conditions.contains(one));
@@ -212,7 +214,7 @@ fn ban_hook(base: &BaseChain<'_>) -> BanHook {
     }
 }
 
-/// `None` if the condition is not about the address of the client.
+/// Whether the client meets a condition. `None` if the condition is not about its address.
 fn result_for_client(condition: &NatCondition, client: IpAddr) -> Option<bool> {
     match condition {
         NatCondition::Family(family) => Some(*family == Family::of_address(client)),

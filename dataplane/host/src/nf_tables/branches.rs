@@ -1,4 +1,5 @@
-//! Runs the expressions of one rule without a packet, and finds what the rule does under which conditions.
+//! Finds what one rule does under which conditions, by executing its expressions symbolically: a register holds the name of a packet's
+//! field in place of its value.
 //!
 //! A rule with a map has one *branch* for each element. A form that is not understood becomes an unknown condition or an unknown
 //! effect, and never a wider condition.
@@ -30,7 +31,8 @@ const REGISTER_BYTES: usize = 4;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Branch {
     pub(super) conditions: Vec<Condition>,
-    /// The number of its choices by chance in which it gets all connections that the earlier branches have left.
+    /// The number of random choices in which this branch is the last possibility. For example, with `numgen random mod 2`, the branch
+    /// for 1 gets all connections that the branch for 0 has left.
     pub(super) completed_choices: usize,
     pub(super) mark: Option<MarkChange>,
     pub(super) effect: Effect,
@@ -75,7 +77,7 @@ enum Content {
     },
 }
 
-/// One branch, up to some expression.
+/// The state of the symbolic execution of one branch, after some of the expressions.
 #[derive(Clone)]
 struct Run<'a> {
     table: &'a Table,
@@ -174,13 +176,15 @@ impl<'a> Run<'a> {
         Some(runs)
     }
 
-    /// Whether the keys are concatenations or interfaces.
+    /// Whether a lookup needs one branch for each element. That is the case for concatenations and interfaces, which one condition
+    /// cannot list.
     fn needs_split(&self, register: Register, elements: &[Element]) -> bool {
         let Some(Content::Field(field)) = self.registers.get(&register) else { return false };
 
         field.is_interface() || elements.iter().any(|element| element.key.0.len() > field.mask.len())
     }
 
+    /// Executes an expression. One that is not understood adds an unknown condition.
     fn step(&mut self, expression: &Expression) {
         let conditions = self.branch.conditions.len();
         if self.try_step(expression).is_none() {
@@ -238,7 +242,8 @@ impl<'a> Run<'a> {
         Some(())
     }
 
-    /// Replaces all contents that the new one overlaps. Without a content, its length is not known.
+    /// Stores the content of a register, and forgets all contents that it overlaps. An unknown content has an unknown length, so all
+    /// later registers are forgotten too.
     fn write(&mut self, register: Register, content: Option<Content>) {
         let end = content.as_ref().map_or(Register::MAX, |content| register + content.registers());
         self.registers.retain(|start, old| *start >= end || start + old.registers() <= register);
@@ -319,7 +324,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// If a register has a choice: its numbers that are in these ranges, and all its numbers.
+    /// For a register with a random choice: those of its numbers that are in these ranges, and all its numbers. `None` for any other
+    /// register.
     fn chosen(&self, register: Register, ranges: &[Range]) -> Option<(Ranges, Ranges)> {
         let Content::Choice { numbers, is_in_network_order } = self.registers.get(&register)? else {
             return None;
@@ -395,7 +401,8 @@ impl<'a> Run<'a> {
         Some(NatTarget { port: self.single(ports, 2)?.and_then(port), ..NatTarget::default() })
     }
 
-    /// The value of a range that has only one. `Some(None)` if the rule names no register.
+    /// The value of a range of addresses or ports whose first and last value are the same constant. `Some(None)` if the rule names no
+    /// register, and `None` for any other range.
     fn single(&self, [first, last]: [Option<Register>; 2], bytes: usize) -> Option<Option<&[u8]>> {
         let Some(first) = first else { return Some(None) };
         let value = self.constant(first, bytes)?;
@@ -403,7 +410,7 @@ impl<'a> Run<'a> {
         (self.constant(last.unwrap_or(first), bytes)? == value).then_some(Some(value))
     }
 
-    /// The value of a map can have an address and a port, and so begin in an earlier register.
+    /// The constant in a register. It can begin in an earlier register, because the value of a map can have both an address and a port.
     fn constant(&self, register: Register, bytes: usize) -> Option<&[u8]> {
         let (start, Content::Constant(value)) = self.registers.range(..=register).next_back()? else {
             return None;

@@ -1,4 +1,5 @@
-//! What a rule of another table asks about a packet, and what follows from the conditions that the packet has already met.
+//! The conditions in the rules of other tables, and how one follows from others. For example, a packet that has met `tcp dport 80` also
+//! meets `tcp dport 1-1024`, and cannot meet `tcp dport 443`.
 
 use appliance_resources::address::{Family, Ranges};
 use appliance_resources::host::nat::NatCondition;
@@ -57,6 +58,7 @@ impl Condition {
     }
 }
 
+/// The result of `own` for all packets that meet `known`. `None` if it depends on the packet.
 fn result_after(own: &NatCondition, known: &NatCondition) -> Option<bool> {
     use NatCondition::{Destination, Family, Not, Ports, Protocols, Source};
 
@@ -77,7 +79,7 @@ fn result_after(own: &NatCondition, known: &NatCondition) -> Option<bool> {
     }
 }
 
-/// The networks of one condition all have the same IP version.
+/// The same for the networks of two conditions. Those of one condition all have the same IP version.
 fn result_in_nets(own: &[IpNet], known: &[IpNet]) -> Option<bool> {
     let family = Family::of(known.first()?);
     let addresses = |nets: &[IpNet]| Ranges::new(nets.iter().filter_map(|net| family.range(net)));
@@ -85,6 +87,7 @@ fn result_in_nets(own: &[IpNet], known: &[IpNet]) -> Option<bool> {
     result_within(&addresses(own), &addresses(known))
 }
 
+/// True if all `possible` values are wanted, false if none is, and otherwise `None`.
 fn result_within(wanted: &Ranges, possible: &Ranges) -> Option<bool> {
     if wanted.covers(possible) { Some(true) } else { (!wanted.overlaps(possible)).then_some(false) }
 }

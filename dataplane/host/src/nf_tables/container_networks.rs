@@ -21,7 +21,8 @@ enum Evidence {
 }
 
 impl Ruleset {
-    /// Docker has these rules also for a network without containers. Podman creates them together with the bridge.
+    /// The bridges and subnets that these chains name. Docker has its rules even for a network without containers, and Podman creates
+    /// them together with the bridge.
     pub(super) fn container_networks(&self) -> ContainerNetworks {
         let mut found = ContainerNetworks::default();
         for table in self.tables.values() {

@@ -151,8 +151,8 @@ fn states(ranges: &[Range], mask: &[u8], is_negated: bool) -> Option<ForwardCond
     Some(ForwardCondition::States(states.collect()))
 }
 
-/// The values of a field with this many bytes that lie in one of the ranges after masking. `None` unless the mask keeps only
-/// the first bits.
+/// The values of a field with this many bytes that lie in one of the ranges after masking. For example, `10.0.0.0` with the mask
+/// `255.0.0.0` gives all of 10.0.0.0/8. `None` unless the mask is that of a prefix.
 fn numbers(ranges: &[Range], mask: &[u8], bytes: usize) -> Option<Ranges> {
     let missing = bytes.checked_sub(mask.len())?;
     let number = |value: &[u8]| {
@@ -170,7 +170,7 @@ fn numbers(ranges: &[Range], mask: &[u8], bytes: usize) -> Option<Ranges> {
         let first = number(first)?;
         let last = number(last)?;
 
-        // No masked value has a free bit, so a range that begins with one matches only from the next prefix on.
+        // The mask clears the `free` bits. So a range whose first value has one of them matches only from the next prefix on.
         let start = if first & free == 0 { Some(first) } else { (first | free).checked_add(1) };
         found.extend(start.map(|start| (start, last | free)));
     }

@@ -1,4 +1,5 @@
-//! Reads the chains of other tables whose policy drops forwarded packets, with the rules that can accept a packet before that.
+//! Finds the base chains of other tables whose policy drops forwarded packets, such as FORWARD with Docker. For each, it lists the
+//! *exceptions*: the conditions under which a rule can accept a packet before that policy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -116,7 +117,8 @@ fn known_conditions(rule: &Branch) -> Vec<ForwardCondition> {
     rule.conditions.iter().filter_map(known).collect()
 }
 
-/// Docker jumps from each of its bridges to one chain with the published ports of all bridges.
+/// Whether the conditions contradict each other, by naming two leaving interfaces. That is common, because Docker jumps from each of
+/// its bridges to one chain with the published ports of all bridges.
 fn leaves_at_two_interfaces(conditions: &[ForwardCondition]) -> bool {
     BTreeSet::from_iter(leaving_names(conditions)).len() > 1
 }

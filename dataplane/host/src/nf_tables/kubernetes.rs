@@ -53,7 +53,8 @@ impl Ruleset {
     }
 }
 
-/// kube-proxy masquerades the clients of a ClusterIP that are no pods. In its IPVS mode, one rule does so for all services.
+/// Whether this is a rule with which kube-proxy masquerades the clients of a ClusterIP that are no pods. Its excluded source is the
+/// network of the pods. In the IPVS mode, one such rule serves all services.
 fn marks_clients_of_service(table: &Table, chain: &str, rule: &[Expression]) -> bool {
     let is_of_service = if table.name == PROXY_TABLE {
         chain == "services" || chain.starts_with("service-")
@@ -82,7 +83,8 @@ fn excluded_sources(branch: &Branch) -> Vec<IpNet> {
     branch.conditions.iter().flat_map(excluded).collect()
 }
 
-/// flannel names the subnet of the node only in the rules that prevent masquerading.
+/// The sources that a rule of flannel masquerades, which are the network of all pods. Its other rules can name the subnet of only this
+/// node.
 fn masqueraded_sources(branch: &Branch) -> Vec<IpNet> {
     let masquerades = branch.effect == Effect::Source(SourceTarget::Masquerade);
     branch.conditions.iter().filter(|_| masquerades).flat_map(sources).collect()

@@ -186,7 +186,8 @@ fn needed_sets(table: &Table) -> Vec<String> {
     names.filter(is_steady).map(str::to_owned).collect()
 }
 
-/// The sets in which the filters of a table look up the source address, and those of ports, interfaces and the like.
+/// Finds the sets that the filter chains of a table use. The first result has those of source addresses, which can be large. The second
+/// has those of ports, interfaces and the like, which can be listed completely.
 fn filter_sets(table: &Table, family: Family) -> (BTreeSet<String>, BTreeSet<String>) {
     let source =
         family.select(Loaded::Network { offset: 12, length: 4 }, Loaded::Network { offset: 8, length: 16 });

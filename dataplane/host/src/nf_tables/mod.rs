@@ -9,6 +9,15 @@
 //! Only `listing` asks the kernel about the tables of other programs, and only `expression` and `extensions` decode their rules.
 //! The other files are pure functions on the result, which `tests` checks with recorded rulesets. `legacy` feeds the
 //! rules of iptables-legacy into `bans`.
+//!
+//! These terms are used throughout the folder:
+//!
+//! | term | meaning | example |
+//! |---|---|---|
+//! | branch | one effect of a rule, with its conditions | `tcp dport vmap { 22 : accept, 25 : drop }` has two |
+//! | way | the conditions under which a packet gets from a base chain to a rule | TCP port 80, for a rule behind `tcp dport 80 jump web` |
+//! | walk | a search from a base chain through all its jumps | from PREROUTING to each DNAT rule of Docker |
+//! | chance | a condition that picks connections at random or in turn | kube-proxy's choice of a pod |
 
 mod bans;
 mod branches;

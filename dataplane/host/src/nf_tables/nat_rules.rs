@@ -69,6 +69,7 @@ impl Ruleset {
     }
 }
 
+/// Converts the translations at one hook. Consecutive rules that choose a target by chance become one rule with several targets.
 fn destination_rules(translations: Vec<Translation>) -> Vec<NatRule> {
     let mut rules: Vec<NatRule> = Vec::new();
     for rule in translations.into_iter().map(destination_rule) {
@@ -115,6 +116,7 @@ fn destination_rule(Translation { table, way, marks, effect }: Translation) -> N
     }
 }
 
+/// Converts conditions for a DNAT rule. Only those on the packet itself are known before routing.
 fn before_routing(conditions: Vec<Condition>) -> Vec<NatCondition> {
     let convert = |condition| match condition {
         Condition::Packet(condition) => condition,
@@ -123,7 +125,8 @@ fn before_routing(conditions: Vec<Condition>) -> Vec<NatCondition> {
     conditions.into_iter().map(convert).collect()
 }
 
-/// kube-proxy masquerades a pod that connects to itself. No other host sees that connection, and each pod would need a rule for it.
+/// Whether a mark is only for a pod that connects to itself, which kube-proxy masquerades. Such marks are left out, because no other
+/// host sees that connection, and each pod would need one.
 fn is_for_hairpin(mark: &NatMark, target: Option<&NatTarget>) -> bool {
     let address = target.and_then(|target| target.address);
     address.is_some_and(|address| mark.conditions.contains(&NatCondition::Source(vec![address.into()])))
@@ -172,7 +175,7 @@ fn source_rule(Translation { table, way, effect, .. }: Translation) -> SourceRul
     }
 }
 
-/// Docker has such a rule for each published port, for a container that connects to itself.
+/// Whether a rule is only for a container that connects to itself. Docker has such a rule for each published port.
 fn masquerades_hairpin(rule: &SourceRule) -> bool {
     rule.conditions.iter().any(|condition| match condition {
         SourceCondition::Packet(NatCondition::Source(nets)) => {

@@ -1,6 +1,10 @@
 //! Follows the NAT chains at one hook through their jumps and maps, and lists each translation with all conditions that lead to it.
 //!
 //! The walk leaves out what the conditions so far contradict or imply. So its work and its result grow only as fast as the table.
+//!
+//! The walk also follows the packet mark. For example, kube-proxy sets a bit of the mark before its DNAT, and masquerades the packets
+//! with that bit later. Such a change is a *marking*. If the walk cannot say which packets get a bit, that bit becomes *unknown*, and
+//! so does each later condition on it.
 
 use appliance_resources::host::nat::NatCondition;
 use appliance_resources::network::{ForwardCondition, TrackedState};
@@ -55,7 +59,8 @@ pub(super) struct Marking {
     pub(super) conditions: Vec<Condition>,
     pub(super) keep: u32,
     pub(super) flip: u32,
-    /// The work at the time of its rule, which sorts the markings.
+    /// The value of `Translations::work` when the walk reached its rule. It only grows, so it tells which markings are newer than a
+    /// branch.
     time: usize,
 }
 
@@ -110,7 +115,8 @@ impl Ruleset {
 }
 
 impl Walk<'_> {
-    /// Returns [`Next::Caller`] or [`Next::Nothing`].
+    /// Walks the rules of a chain for the packets of `way`. Returns [`Next::Caller`] if some of them return, and otherwise
+    /// [`Next::Nothing`].
     fn chain(&mut self, name: &str, mut way: Way, depth: usize) -> Result<Next, LimitReached> {
         let chain = self.table.chains.get(name).filter(|_| depth <= DEPTH_MAX).ok_or(LimitReached)?;
         let mut after_last_rule = Next::Nothing;
@@ -118,7 +124,8 @@ impl Walk<'_> {
         for rule in &chain.rules {
             let mut branches = self.table.branches(rule);
 
-            // The conditions before a map remove most exceptions, which each of its elements would have to compare again.
+            // The conditions that all branches share are applied once. They remove most exceptions of the way, with which each
+            // element of a map would otherwise be compared again.
             let common = take_common_conditions(&mut branches);
             let Some(at_rule) = self.narrowed(&way, common)? else { continue };
 
@@ -151,7 +158,8 @@ impl Walk<'_> {
         Ok(Next::Caller)
     }
 
-    /// `here` is the way of the packets that take the branch, and `outer` that of its rule.
+    /// Notes the marking of a branch, and follows its effect. `here` is the way of the packets that take the branch, and `outer` that
+    /// of its rule.
     fn branch(&mut self, branch: Branch, here: Way, outer: &Way, depth: usize) -> Result<Next, LimitReached> {
         let time = self.result.work;
         match branch.mark {
@@ -198,15 +206,17 @@ impl Walk<'_> {
         })
     }
 
-    /// The packets keep their marks, but no translation says so.
+    /// Notes that the packets of a way leave the base chain without a translation. They keep their marks, but no translation records
+    /// that, so these bits become unknown.
     fn end(&mut self, here: Way) {
         self.result.unknown_bits |= self.marks.iter().fold(0, |bits, marking| bits | marking.bits());
 
-        // Whether the packet has returned before is not kept.
+        // `ended` has no room for the exceptions of a way, so an unknown condition stands for them.
         let doubt = (!here.unless.is_empty()).then_some(UNKNOWN);
         self.ended.push(here.conditions.into_iter().chain(doubt).collect());
     }
 
+    /// Records a translation, with the markings that its packets can have.
     fn add(&mut self, mut way: Way, effect: Effect) -> Result<(), LimitReached> {
         way.unless.extend(self.ended.iter().cloned());
         let Some(way) = self.narrowed(&way, Vec::new())? else { return Ok(()) };
@@ -250,7 +260,8 @@ impl Walk<'_> {
         Ok((!unless.iter().any(Vec::is_empty)).then_some(Way { conditions, unless }))
     }
 
-    /// The mark is known only at `postrouting`, and only before a rule there changes it.
+    /// Replaces a condition on the mark by an unknown one, unless its bits are known. They can be known only at `postrouting`, and only
+    /// before a rule there changes them.
     fn readable(&self, condition: Condition) -> Condition {
         let Condition::Mark { mask, .. } = condition else { return condition };
         let unknown_bits =

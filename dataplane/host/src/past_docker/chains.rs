@@ -1,4 +1,4 @@
-//! Asks nf_tables for the chains that show the user's consent, and for those that show Docker.
+//! Asks nf_tables whether a rule in our table has `--past-docker`, and whether iptables-nft has certain chains, such as Docker's.
 
 use std::io;
 

@@ -1,7 +1,8 @@
 //! Keeps the rules in iptables that let the connections of `--past-docker` pass Docker's FORWARD policy.
 //!
-//! Our own table marks the packets, so these rules name no connection. `chains` reads the consent from that table in the kernel,
-//! which also works with a saved ruleset and without a quorum. `script` calculates the change, and `iptables` runs the host's programs.
+//! Our own table marks the packets, so these rules only accept that mark, and name no connection. They exist only while a rule has
+//! the option. `chains` reads this from our table in the kernel, which also works with a saved ruleset and without a quorum. `script`
+//! calculates the change, and `iptables` runs the host's programs.
 
 mod chains;
 mod script;
@@ -25,7 +26,7 @@ use crate::nf_tables::NfTables;
 /// The time until the next attempt after a failure, and between two listings of iptables-legacy, which announces no change.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Works in the network namespace of the calling thread.
+/// Keeps the rules in all four rulesets of iptables, in the network namespace of the calling thread.
 pub struct Keeper {
     own_table: String,
     netlink: Option<NfTables>,
@@ -37,7 +38,7 @@ pub struct Keeper {
 /// What is known about one table `filter`.
 struct FilterTable {
     iptables: Iptables,
-    /// The mark of the last attempt. It is `None` without consent.
+    /// The mark at the last check. `None` if no rule had the option.
     mark: Option<u32>,
     /// When the table needs a check even if nothing is known to have changed.
     due: Option<Instant>,
@@ -143,6 +144,7 @@ impl FilterTable {
         Ok(())
     }
 
+    /// Whether the table may need a change. This check avoids running iptables on a host without Docker or without the option.
     fn needs_listing(&mut self, netlink: &NfTables) -> io::Result<bool> {
         if self.iptables.is_legacy {
             return Ok(legacy_tables::loaded(self.iptables.family).contains("filter"));

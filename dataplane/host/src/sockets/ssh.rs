@@ -102,6 +102,7 @@ fn known(listeners: &[Row], earlier: Option<u16>) -> BTreeSet<u16> {
         let line = fs::read_to_string(process.join("cmdline")).unwrap_or_default();
         named.extend(ssh_settings::in_command_line(root, &line));
     }
+
     let mut ports = of_processes();
     ports.extend(listeners.iter().map(|row| row.local.port()).filter(|port| named.contains(port)));
     ports
@@ -130,11 +131,13 @@ fn served_by(rows: &[Row], sockets: &BTreeSet<u64>) -> BTreeSet<u16> {
         };
         ports.insert(row.local.port());
     }
+
     let of_session = &connected & &of_others;
     if of_session.is_empty() { own } else { of_session }
 }
 
-/// The ports of root that greet as SSH, unless they are known to belong to another program or to lead to another machine.
+/// The ports at which a socket of root greets as SSH. Those that belong to another known program, or that only pass the connection on
+/// to another machine, are left out.
 fn by_greeting(mut listeners: Vec<Row>) -> BTreeSet<u16> {
     listeners.retain(|row| row.user == 0);
     let owners = table::owners(&listeners.iter().map(|row| row.inode).collect());
@@ -150,6 +153,7 @@ fn by_greeting(mut listeners: Vec<Row>) -> BTreeSet<u16> {
         let greetings: Vec<_> = listeners.iter().take(GREETINGS_MAX).filter_map(greet).collect();
         greetings.into_iter().filter_map(|greeting| greeting.join().ok()?).collect()
     });
+
     let targets = new_targets(&before);
     let addresses = greeted.iter().map(|(address, _)| *address);
     addresses.filter(|address| !is_proxy(*address, &targets)).map(|address| address.port()).collect()
@@ -171,6 +175,7 @@ fn outgoing_ssh() -> BTreeSet<TcpConnection> {
     all.filter(|connection| connection.remote.port() == SSH_PORT && !connection.is_internal()).collect()
 }
 
+/// The SSH servers to which this host has opened a connection since `before`.
 fn new_targets(before: &BTreeSet<TcpConnection>) -> BTreeSet<SocketAddr> {
     outgoing_ssh().difference(before).map(|connection| connection.remote).collect()
 }

@@ -23,11 +23,13 @@ pub(crate) fn in_files(root: &Path) -> BTreeSet<u16> {
 /// The ports in a command line, and in the file that it names. OpenSSH rewrites its arguments into one, with blanks between them.
 pub(crate) fn in_command_line(root: &Path, line: &str) -> BTreeSet<u16> {
     let mut ports = BTreeSet::new();
-    // The title of a session has the user name that a client has sent, and ends differently from that of the listener.
+    // Only the title of the listening process is read, which ends with "startups". The title of a session contains the user name
+    // that a client has sent, and that name could look like an option.
     let is_title = line.split(' ').next().is_some_and(|word| word.ends_with(':'));
     if is_title && !line.trim_end_matches(['\0', ' ']).ends_with(" startups") {
         return ports;
     }
+
     for option in line.replace('\0', " ").split(" -").skip(1) {
         // These flags have no value, so another option can follow in the same word.
         match option.trim_start_matches(['D', 'e', 'E', 'F', 'R', '4', '6']).split_at_checked(1) {
@@ -73,6 +75,7 @@ fn expand(root: &Path, pattern: &str) -> Vec<PathBuf> {
     files.filter(|file| matches(&file.file_name().to_string_lossy())).map(|file| file.path()).collect()
 }
 
+/// The port in a line such as `Port 22` or `ListenAddress 192.0.2.1:2222`.
 fn port_in(line: &str) -> Option<u16> {
     let mut words = line
         .split(|letter: char| letter.is_whitespace() || "=\"".contains(letter))
