@@ -16,7 +16,7 @@ const ALIASES_MAX: usize = 16;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Response {
     pub(super) id: u16,
-    pub(super) outcome: Outcome,
+    pub(super) status: ResponseStatus,
     /// The name in the question, in the canonical form.
     pub(super) name: String,
     /// The addresses of this name and of its aliases, as far as a rule may admit them. Empty without an answer.
@@ -30,7 +30,7 @@ pub(super) struct Response {
 
 /// What a response says about its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(super) enum ResponseStatus {
     /// The name has these addresses, or none, or does not exist.
     Answer,
     /// The server does not look up names for this client.
@@ -49,18 +49,20 @@ impl Response {
         if !header.qr() || header.opcode() != Opcode::QUERY || question.qclass() != Class::IN {
             return None;
         }
-        let outcome = match header.rcode() {
+
+        let status = match header.rcode() {
             // The server only names other servers.
             Rcode::NOERROR if !header.ra() && !header.aa() && message.header_counts().ancount() == 0 => {
-                Outcome::Refused
+                ResponseStatus::Refused
             }
-            Rcode::NOERROR | Rcode::NXDOMAIN => Outcome::Answer,
-            Rcode::REFUSED => Outcome::Refused,
-            _ => Outcome::Failed,
+            Rcode::NOERROR | Rcode::NXDOMAIN => ResponseStatus::Answer,
+            Rcode::REFUSED => ResponseStatus::Refused,
+            _ => ResponseStatus::Failed,
         };
+
         let mut response = Response {
             id: header.id(),
-            outcome,
+            status,
             name: text(question.qname())?,
             addresses: Vec::new(),
             ttl: 0,
@@ -104,6 +106,8 @@ impl Response {
                 _ => {}
             }
         }
+
+        // Follow the CNAME records from the question to the name that has the addresses.
         let mut name = question;
         for _ in 0..ALIASES_MAX {
             let Some((_, ttl, target)) = aliases.iter().find(|(owner, ..)| owner.name_eq(&name)) else {
@@ -122,7 +126,8 @@ impl Response {
     }
 }
 
-/// A label can have any bytes, also dots. Such a name must neither match a pattern nor reach a terminal.
+/// The name in its canonical form. `None` if no rule can have it: a label can contain any bytes, even dots, and such a name must
+/// neither match a pattern nor reach a terminal.
 fn text(name: &Name<'_>) -> Option<String> {
     let mut labels = Vec::new();
     for label in name.iter().filter(|label| !label.is_root()) {
@@ -131,8 +136,8 @@ fn text(name: &Name<'_>) -> Option<String> {
     Some(labels.join(".").to_ascii_lowercase()).filter(|name| names::is_name(name))
 }
 
-/// Filters answer with `0.0.0.0` or a loopback address. A link-local address can be the metadata service of a cloud, and the others
-/// belong to no single server.
+/// Whether a rule may admit this address. DNS filters answer with `0.0.0.0` or a loopback address, and a link-local address can be the
+/// metadata service of a cloud. The other excluded addresses belong to no single server.
 fn is_usable(address: IpAddr) -> bool {
     let is_special = match address {
         IpAddr::V4(address) => address.is_link_local() || address.is_broadcast(),

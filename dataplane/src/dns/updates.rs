@@ -1,4 +1,5 @@
-//! Changes the sets of learned addresses by datagrams. `rules` has the rules that read them and then drop them.
+//! Changes the sets of learned addresses without a transaction. The node sends a datagram to itself, and a rule of `rules` updates the
+//! set and then drops the datagram.
 //!
 //! The data of a datagram is a key, which names a set and an operation, and its source address is the member. It goes to the loopback
 //! interface with a priority that only a privileged process can set. The change is complete when the send call returns.
@@ -27,7 +28,7 @@ const PACKET_INFO_V6: [i32; 2] = [41, 50];
 
 /// A change of the sets of one list of patterns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Update {
+pub(super) enum MemberUpdate {
     Add { list: u64, address: IpAddr },
     Remove { list: u64, address: IpAddr },
 }
@@ -59,10 +60,10 @@ impl Updates {
         Ok(Updates { ipv4: Sender::open(Ipv4Addr::LOCALHOST.into())?, ipv6: OnceLock::new() })
     }
 
-    pub(super) fn apply(&self, updates: &[Update]) {
+    pub(super) fn apply(&self, updates: &[MemberUpdate]) {
         for update in updates {
-            let (Update::Add { list, address } | Update::Remove { list, address }) = *update;
-            let adds = matches!(update, Update::Add { .. });
+            let (MemberUpdate::Add { list, address } | MemberUpdate::Remove { list, address }) = *update;
+            let adds = matches!(update, MemberUpdate::Add { .. });
             self.send(key(list, Family::of_address(address), adds), address);
         }
     }

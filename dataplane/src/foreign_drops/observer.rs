@@ -19,7 +19,7 @@ use crate::foreign_drops::queues::has_used_queue;
 use crate::foreign_drops::rules::{ENTERED, LEFT};
 use crate::foreign_drops::schedule::{Schedule, Watch};
 use crate::foreign_drops::span::Span;
-use crate::foreign_drops::survey::{Purpose, Survey, legacy_spans};
+use crate::foreign_drops::survey::{DropKind, Survey, legacy_spans};
 use crate::foreign_drops::tracer::Tracer;
 use crate::nft::netlink::Netlink;
 use crate::nft::netlink::other_rules::OtherRules;
@@ -54,7 +54,7 @@ struct Observer {
     /// The packets that the whole IP stack has lost, without those that our table has denied.
     lost_in_stack: Gauge,
     /// The drops that the other tables have counted.
-    counted_drops: BTreeMap<(Span, Purpose), Gauge>,
+    counted_drops: BTreeMap<(Span, DropKind), Gauge>,
     /// The first packets that were lost between our chains.
     lost_in_span: BTreeMap<Span, Gauge>,
     schedule: Schedule,
@@ -121,6 +121,7 @@ impl Observer {
         })
     }
 
+    /// Reads all counters and the traced packets, and decides which chains the table needs next.
     fn step(&mut self) -> io::Result<Vec<FirstPacket>> {
         let now = Instant::now();
         self.update_survey(now)?;
@@ -154,6 +155,7 @@ impl Observer {
         Ok(packets)
     }
 
+    /// Reads the other tables again if they have changed, unless the last survey was too recent.
     fn update_survey(&mut self, now: Instant) -> io::Result<()> {
         let current = (self.others.generation()?, legacy_spans());
         if now < self.next_survey || self.surveyed.as_ref() == Some(&current) {
@@ -167,43 +169,45 @@ impl Observer {
         // The drops from before the start of the node need no explanation, but all those of a later table do.
         let is_first = self.surveyed.replace(current).is_none();
         let mut earlier = std::mem::take(&mut self.counted_drops);
-        for (span, purpose, _) in self.survey.counters() {
+        for (span, kind, _) in self.survey.counters() {
             let new = if is_first { Gauge::default() } else { Gauge::zero() };
-            self.counted_drops.insert((span, purpose), earlier.remove(&(span, purpose)).unwrap_or(new));
+            self.counted_drops.insert((span, kind), earlier.remove(&(span, kind)).unwrap_or(new));
         }
         Ok(())
     }
 
-    /// This and the next two methods return the purposes of the rules that may have dropped a packet since the last step.
-    fn read_their_counters(&mut self, now: Instant) -> io::Result<BTreeSet<Purpose>> {
-        let mut purposes = BTreeSet::new();
-        for (span, purpose, counters) in self.survey.counters() {
+    /// Reads the counters of the dropping rules in other tables. Like the next two methods, it returns the kinds of the rules that may
+    /// have dropped a packet since the last step.
+    fn read_their_counters(&mut self, now: Instant) -> io::Result<BTreeSet<DropKind>> {
+        let mut kinds = BTreeSet::new();
+        for (span, kind, counters) in self.survey.counters() {
             let Some(places) = counters else { continue };
             let mut sum = 0;
             for place in places {
                 sum += i128::from(self.others.packets(place)?);
             }
 
-            if self.counted_drops.entry((span, purpose)).or_default().update(sum..=sum).is_le() {
+            if self.counted_drops.entry((span, kind)).or_default().update(sum..=sum).is_le() {
                 continue;
             }
-            purposes.insert(purpose);
+            kinds.insert(kind);
 
-            // Our counters are better, because they ignore the later packets of a connection.
+            // If our own counters observe this span, only they start a trace, because they ignore the later packets of a connection.
             if self.watch.spans.contains(&span) {
                 self.schedule.on_suspicion(now, span);
             } else {
                 self.schedule.on_loss(now, span);
             }
         }
-        Ok(purposes)
+        Ok(kinds)
     }
 
-    fn read_statistics(&mut self, now: Instant) -> io::Result<BTreeSet<Purpose>> {
-        let mut purposes = BTreeSet::new();
+    /// Looks for losses in the statistics of the IP stack, if another table has a dropping rule without a counter.
+    fn read_statistics(&mut self, now: Instant) -> io::Result<BTreeSet<DropKind>> {
+        let mut kinds = BTreeSet::new();
         if self.survey.uncounted().next().is_none() {
             self.lost_in_stack = Gauge::default();
-            return Ok(purposes);
+            return Ok(kinds);
         }
 
         let first = IpStatistics::read();
@@ -213,25 +217,26 @@ impl Observer {
         }
         let second = IpStatistics::read();
 
-        // A falling number counts too, because its cause could hide as many drops.
+        // A falling number counts as a change too, because whatever lowers it could hide as many drops.
         let lost = first.entered() - second.left() - denied..=second.entered() - first.left() - denied;
         let has_changed = self.lost_in_stack.update(lost).is_ne();
         let filters_bridges = self.context.interfaces.borrow().as_ref().is_some_and(filters_any_bridge);
 
-        for (span, purpose) in self.survey.uncounted() {
+        for (span, kind) in self.survey.uncounted() {
             let may_be_bridged = filters_bridges && IpStatistics::miss_bridged_drops(span.point);
             if has_changed || may_be_bridged || !first.cover(span.point) {
                 self.schedule.on_suspicion(now, span);
-                purposes.insert(purpose);
+                kinds.insert(kind);
             }
         }
-        Ok(purposes)
+        Ok(kinds)
     }
 
-    fn read_our_counters(&mut self, now: Instant) -> io::Result<BTreeSet<Purpose>> {
+    /// Compares our counters at both ends of each observed span.
+    fn read_our_counters(&mut self, now: Instant) -> io::Result<BTreeSet<DropKind>> {
         self.lost_in_span.retain(|span, _| self.watch.spans.contains(span));
 
-        let mut purposes = BTreeSet::new();
+        let mut kinds = BTreeSet::new();
         for span in &self.watch.spans {
             let left_before = self.packets(&span.chain(LEFT))?;
             let entered = self.packets(&span.chain(ENTERED))?;
@@ -241,14 +246,14 @@ impl Observer {
             if gauge.update(entered - left_after..=entered - left_before).is_le() {
                 continue;
             }
-            purposes.extend(self.survey.uncounted().filter(|(at, _)| at == span).map(|(_, purpose)| purpose));
+            kinds.extend(self.survey.uncounted().filter(|(at, _)| at == span).map(|(_, kind)| kind));
 
             self.schedule.on_loss(now, *span);
             if let Some(tracer) = &mut self.tracer {
                 tracer.on_loss(now, *span);
             }
         }
-        Ok(purposes)
+        Ok(kinds)
     }
 
     fn packets(&self, chain: &str) -> io::Result<i128> {

@@ -10,10 +10,10 @@ use appliance_resources::packet::live_trace::Flow;
 use tokio::time::Instant;
 
 use crate::foreign_drops::first_packet::{Fate, FirstPacket};
-use crate::foreign_drops::follower::{Follower, Path};
+use crate::foreign_drops::follower::{PacketFollower, Path};
 use crate::foreign_drops::rules::{ORIGINALS, set_name};
 use crate::foreign_drops::span::Span;
-use crate::foreign_drops::survey::{Purpose, Survey};
+use crate::foreign_drops::survey::{DropKind, Survey};
 use crate::nft::Family;
 use crate::nft::netlink::Netlink;
 use crate::nft::netlink::members::Translation;
@@ -30,7 +30,7 @@ const ECHO_REQUESTS: [u8; 2] = [8, 128];
 pub(super) struct Tracer {
     table: String,
     socket: TraceSocket,
-    follower: Follower,
+    follower: PacketFollower,
     last_loss: BTreeMap<Span, Instant>,
 }
 
@@ -40,7 +40,7 @@ impl Tracer {
         Ok(Tracer {
             table: table.to_owned(),
             socket: TraceSocket::open()?,
-            follower: Follower::new(table, spans),
+            follower: PacketFollower::new(table, spans),
             last_loss: BTreeMap::new(),
         })
     }
@@ -72,6 +72,8 @@ impl Tracer {
         paths.iter().filter_map(packet).collect()
     }
 
+    /// The fate of a packet for which no event shows a drop. iptables-legacy causes no events, so a packet that vanishes in its span
+    /// counts as dropped by it.
     fn fate_without_drop(&self, path: &Path) -> Option<Fate> {
         if path.has_left {
             // Such a packet arrives again, with another id.
@@ -103,13 +105,13 @@ impl Tracer {
     }
 }
 
-/// `None` if the rule was deleted meanwhile.
+/// Describes the rule or the policy that has dropped a packet. `None` if the rule was deleted meanwhile.
 fn dropped(place: &Place, jumps: &[Place], others: &OtherRules, survey: &Survey) -> Option<Fate> {
     let read = |place| others.rule(place).ok().flatten();
     let rule = if place.handle.is_some() { Some(read(place)?) } else { None };
     let program = survey.program(place, rule.as_ref());
 
-    let bans = |rule: &OtherRule| Purpose::of(&place.table, rule) == Purpose::Ban;
+    let bans = |rule: &OtherRule| DropKind::of(&place.table, rule) == DropKind::Ban;
     let is_ban = rule.as_ref().is_some_and(bans) || jumps.iter().filter_map(read).any(|jump| bans(&jump));
     let by = ForeignDrop {
         table: place.table.clone(),
@@ -121,7 +123,7 @@ fn dropped(place: &Place, jumps: &[Place], others: &OtherRules, survey: &Survey)
     Some(Fate::Dropped { by, is_ban })
 }
 
-/// The header before DNAT. `None` unless exactly one record fits.
+/// The header before DNAT, from the destinations that our rules have recorded. `None` unless exactly one record fits.
 fn original(flow: Flow, translations: &[Translation]) -> Option<Flow> {
     let mut fitting = translations
         .iter()

@@ -13,7 +13,7 @@ use ipnet::IpNet;
 
 use crate::policy::active_policies::{ActivePolicies, Scopes};
 use crate::policy::desired::{Endpoint, ProfileRef};
-use crate::policy::desired_report::Listed;
+use crate::policy::desired_report::EndpointPolicies;
 use crate::policy::effective_labels::profiles_of;
 use crate::policy::parsed::Policy;
 use crate::policy::policy_list::Edit;
@@ -21,13 +21,13 @@ use crate::policy::prefix_set::outermost;
 use crate::policy::profiles::Profiles;
 use crate::policy::selected::Selected;
 
-/// The policies of an endpoint in their tiers. All endpoints with the same scopes share it.
+/// The policies of an endpoint, sorted into their tiers. All endpoints with the same scopes share one.
 pub(crate) struct Tiered<'a> {
     pub(crate) scopes: &'a Scopes,
-    /// With those that cannot be enforced.
-    pub(crate) listed: Listed,
+    /// The policies for the report, which include those that cannot be enforced.
+    pub(crate) listed: EndpointPolicies,
     selected: &'a Selected,
-    /// With its tiers only.
+    /// The part of the result that depends only on the policies. [`resolve`] completes a copy for each endpoint.
     endpoint: Endpoint,
 }
 
@@ -40,12 +40,15 @@ impl<'a> Tiered<'a> {
     ) -> Tiered<'a> {
         let mut with_unusable = selected.enforced.clone();
         selected.unusable.values().for_each(|policy| with_unusable.edit(Edit::Add, policy));
-        let mut listed = with_unusable.sorted(tiers);
-        // Each of these is in another class too.
-        listed.remove(&PolicyClass::Forward);
-        let listed = [PolicyType::Ingress, PolicyType::Egress].map(|direction| {
-            listed.values().flatten().map(|tier| tier.policies(direction).clone()).collect()
-        });
+
+        // A policy for forwarded packets is in another class too, and must be listed only once.
+        let mut by_class = with_unusable.sorted(tiers);
+        by_class.remove(&PolicyClass::Forward);
+        let lists =
+            |direction| by_class.values().flatten().map(|tier| tier.policies(direction).clone()).collect();
+        let listed =
+            EndpointPolicies { ingress: lists(PolicyType::Ingress), egress: lists(PolicyType::Egress) };
+
         let endpoint = Endpoint { tiers: selected.enforced.sorted(tiers), ..Endpoint::default() };
         let mut tiered = Tiered { scopes, listed, selected, endpoint };
         tiered.add_staged(all, tiers);
@@ -57,6 +60,7 @@ impl<'a> Tiered<'a> {
         let mut lists = self.selected.enforced.clone();
         for (key, staged) in &self.selected.staged {
             lists.edit(Edit::Add, staged);
+
             let replaced = key
                 .kind
                 .enforced_kind()
@@ -71,6 +75,7 @@ impl<'a> Tiered<'a> {
                 }
             }
         }
+
         self.endpoint.staged = lists.sorted(tiers);
         self.endpoint.staged.retain(|_, tiers| {
             tiers.iter().any(|tier| tier.ingress.has_staged() || tier.egress.has_staged())
@@ -120,9 +125,12 @@ pub(crate) fn resolve<'a>(
         problem: String::new(),
         refusals: refs.iter().filter_map(|profile| missing(profile, &endpoint.key(), profiles)).collect(),
     };
+
     resolved.refusals.extend(
         all.without_effect(&endpoint.key(), endpoint).map(|policy| untracked_on_any(policy, endpoint)),
     );
+
+    // An unusable policy closes the endpoint.
     for policy in tiered.selected.unusable.values() {
         let Some(reason) = policy.problem() else { continue };
         let name = format!("{} {}", policy.key.kind, policy.key.full_name());
@@ -132,6 +140,7 @@ pub(crate) fn resolve<'a>(
         resolved.endpoint.denied.insert(PolicyClass::Normal);
         resolved.endpoint.denied.extend(policy.applies_on_forward.then_some(PolicyClass::Forward));
     }
+
     let absent: Vec<&str> = refs.iter().filter_map(ProfileRef::absent).collect();
     if !absent.is_empty() && resolved.problem.is_empty() {
         resolved.problem = format!("no profile {}: packets that reach it are denied", absent.join(", "));

@@ -1,7 +1,8 @@
 //! Renders a rule with lists of alternatives, such as interfaces or port ranges, so that its cost is the sum of their lengths.
 //!
-//! Short lists get a kernel rule for each combination. Otherwise each list gets a chain, which all rules with this list share. The
-//! chain clears the bit of `shared_lookups` unless an alternative matches:
+//! Short lists get a kernel rule for each combination: two interfaces and three port ranges become six rules. Otherwise each list gets
+//! a chain, which all rules with this list share. As in `shared_lookups`, the Pass bit carries the result: the chain clears it unless
+//! an alternative matches.
 //!
 //! ```text
 //!  tcp dport 80                   set the bit, jump any/…  ──►  iifname "eth0"   return
@@ -11,8 +12,8 @@
 //!
 //! A set cannot replace the chain: the oldest supported nft has no prefixes of interfaces in sets, and a named port is a set itself.
 
-use crate::nft::{Chain, Expr, Interim, Rule, Side};
-use crate::rule_renderer::shared_lookups::{Combinations, LABEL, Lookup};
+use crate::nft::{Chain, Expr, Interim, Rule, RuleLabel, Side};
+use crate::rule_renderer::shared_lookups::{Combinations, SetLookup};
 use crate::rule_renderer::{Table, names};
 
 /// Up to this number, each combination has a kernel rule.
@@ -26,22 +27,26 @@ const EXCLUSIONS_PER_RULE_MAX: usize = 8;
 pub(super) struct Conditions {
     /// In each list, one alternative must match. An empty list is no condition.
     pub(super) interfaces: Vec<Vec<Expr>>,
-    /// Cheap matches, such as those of the family and the protocol.
+    /// The matches that come first in each kernel rule because they are cheap, such as those of the family and the protocol.
     pub(super) head: Vec<Expr>,
+    /// The matches for `notPorts`. A packet must meet each of them.
     pub(super) excluded_ports: Vec<Expr>,
     /// Lists like those of `interfaces`.
     pub(super) ports: Vec<Vec<Expr>>,
-    /// The other matches.
+    /// The remaining matches, which come last.
     pub(super) tail: Vec<Expr>,
-    pub(super) lookups: Vec<Lookup>,
+    /// The conditions on an address that need several sets.
+    pub(super) lookups: Vec<SetLookup>,
 }
 
 impl Conditions {
     /// The kernel rules that run `action` for the matching packets. Adds the chains of long lists to the table.
-    pub(super) fn rules(mut self, table: &mut Table<'_>, label: &str, action: &[Expr]) -> Vec<Rule> {
+    pub(super) fn rules(mut self, table: &mut Table<'_>, label: &RuleLabel, action: &[Expr]) -> Vec<Rule> {
         let checks = self.move_long_lists(table);
 
-        // The members of a set can change between two rules, so a guard with a named port or a timer could leave the bit set.
+        // The head also becomes the guard, which each rule that changes the Pass bit repeats. It must have the same result in all of
+        // these rules, or the bit could stay set. The members of a set can change between two rules, so the guard uses no set, as a
+        // named port or a timer would.
         for excluded in self.excluded_ports {
             let matches = if excluded.set().is_some() { &mut self.tail } else { &mut self.head };
             matches.push(excluded);
@@ -102,9 +107,13 @@ fn combinations(lists: &[Vec<Expr>]) -> Vec<Vec<Expr>> {
 
 /// Adds a chain that clears the bit unless one of the alternatives matches, and returns the jump to it.
 fn add_check(table: &mut Table<'_>, alternatives: impl IntoIterator<Item = Vec<Expr>>) -> Expr {
-    let keep_bit = |matches: Vec<Expr>| Rule::new(LABEL, [matches, vec![Expr::ret()]].concat());
+    let keep_bit =
+        |matches: Vec<Expr>| Rule::new(RuleLabel::Lookup(None), [matches, vec![Expr::ret()]].concat());
     let mut rules = Vec::from_iter(alternatives.into_iter().map(keep_bit));
-    rules.push(Rule::new(LABEL, vec![Expr::clear_mark(table.structure.settings.marks.pass)]));
+    rules.push(Rule::new(
+        RuleLabel::Lookup(None),
+        vec![Expr::clear_mark(table.structure.settings.marks.pass)],
+    ));
 
     let name = names::alternatives(&rules);
     table.add_chain(&name, Chain::new(rules).with_interim(Interim::Whole));

@@ -9,7 +9,7 @@
 //!  client ◄── forward ◄── IPVS ◄──────────── real server in NAT mode
 //! ```
 //!
-//! Only packets to and from a service are exempt from the check for invalid ones. On a protected host, the packets that IPVS sends on
+//! So the packets to and from a service are exempt from the check for invalid ones. On a protected host, the packets that IPVS passes on
 //! need no further rule, because the policy has admitted their client.
 
 use std::collections::BTreeSet;
@@ -18,8 +18,10 @@ use std::net::IpAddr;
 use appliance_resources::packet::TCP;
 use appliance_resources::packet::stage::Stage;
 
-use crate::nft::{Chain, CtState, Element, Expr, Family, HookPoint, Interim, Op, Rule, Set, SetKind, Side};
-use crate::rule_renderer::{Table, purposes};
+use crate::nft::{
+    Chain, CtState, Element, Expr, Family, HookPoint, Interim, Op, Purpose, Rule, Set, SetKind, Side,
+};
+use crate::rule_renderer::Table;
 
 /// IPVS translates the replies of real servers at this priority of the hook for forwarded packets.
 const REPLY_PRIORITY: i32 = 100;
@@ -86,7 +88,7 @@ pub(super) fn check_invalid(table: &mut Table<'_>, stage: Stage, deny: Expr) -> 
     }
 
     let name = format!("invalid/{}", stage.info().name);
-    rules.push(Rule::new(purposes::INVALID, vec![Expr::Counter, deny]));
+    rules.push(Rule::new(Purpose::Invalid, vec![Expr::Counter, deny]));
     table.add_chain(&name, Chain::new(rules).with_interim(Interim::Whole));
     Some(Expr::jump(name))
 }
@@ -131,7 +133,7 @@ pub(super) fn later_packets(table: &Table<'_>) -> Vec<Vec<Expr>> {
     families(table).into_iter().map(of_family).collect()
 }
 
-/// A host without services gets no set and no rule.
+/// The IP versions that need sets and rules. There are none on a host without services.
 fn families(table: &Table<'_>) -> Vec<Family> {
     if table.options.ipvs.services.is_empty() { Vec::new() } else { Family::ALL.to_vec() }
 }

@@ -6,11 +6,12 @@
 
 use appliance_resources::packet::stage::{OnDeny, Stage};
 use appliance_resources::rule::options::Limit;
-use appliance_resources::{Kind, PolicyType, ResourceKey};
+use appliance_resources::{PolicyType, ResourceKey};
 use ipnet::IpNet;
 use sha2::{Digest as _, Sha256};
 
 use crate::nft::filters::{FILTER, UNION};
+use crate::nft::rule_label::words::{self, object};
 use crate::nft::ruleset::DNS;
 use crate::nft::{Family, Rule, SetKind, Side, rule_text};
 use crate::policy::desired::Domains;
@@ -67,11 +68,11 @@ pub(crate) fn rules(key: &ResourceKey, direction: PolicyType, deny: OnDeny) -> S
 }
 
 /// The chain that applies the limit of one rule.
-pub(crate) fn limit(key: &ResourceKey, direction: &str, index: usize) -> String {
-    bounded(&object(key), &format!("/{direction}/limit-{index}"))
+pub(crate) fn limit(key: &ResourceKey, direction: PolicyType, index: usize) -> String {
+    bounded(&object(key), &format!("/{}/limit-{index}", words::direction(direction)))
 }
 
-/// The set with the sources that a limit has seen. Each member has a copy of the limit, so another limit needs another set.
+/// The set with the sources that a rate limit has seen. Each member of the set stores the limit, so a changed limit needs a new set.
 pub(crate) fn sources(chain: &str, limit: Limit, family: Family) -> String {
     format!("limit{}_{}", digit(family), hash(&format!("{chain} {limit}")))
 }
@@ -88,7 +89,7 @@ pub(crate) fn alternatives(rules: &[Rule]) -> String {
     format!("any/{}", hash(&texts.join("\n")))
 }
 
-/// A part of a long list in the chain `owner`, which `id` tells from the others.
+/// The chain for a part of the long list in the chain `owner`. `id` distinguishes it from the other parts.
 pub(crate) fn part(owner: &str, level: usize, id: &str) -> String {
     format!("{owner}/{PART}{level}-{}", hash(id))
 }
@@ -121,29 +122,6 @@ pub(crate) fn section(tier: &str, first: &ResourceKey) -> String {
 /// Another chain of an endpoint in one stage.
 pub(crate) fn of_endpoint(stage: Stage, key: &ResourceKey, purpose: &str) -> String {
     bounded(&object(key), &format!("/{}/{purpose}", stage.info().name))
-}
-
-/// Kind, namespace and name, for chain names and the labels of rules: `hep/h1-eth0`, `np/web/allow-ssh`.
-pub(crate) fn object(key: &ResourceKey) -> String {
-    let kind = short_kind(key.kind);
-    match &key.namespace {
-        Some(namespace) => [kind, namespace, &key.name].join("/"),
-        None => [kind, &key.name].join("/"),
-    }
-}
-
-/// Calico's short name of a kind, as in `%k` of `logPrefix`.
-pub(crate) fn short_kind(kind: Kind) -> &'static str {
-    match kind {
-        Kind::HostEndpoint => "hep",
-        Kind::WorkloadEndpoint => "wep",
-        Kind::Profile => "pro",
-        Kind::GlobalNetworkPolicy => "gnp",
-        Kind::NetworkPolicy => "np",
-        Kind::StagedGlobalNetworkPolicy => "sgnp",
-        Kind::StagedNetworkPolicy => "snp",
-        other => other.plural(),
-    }
 }
 
 /// The kernel set of an IP set. The name depends on the kind, because the kind of a kernel set cannot change.
@@ -201,6 +179,7 @@ fn digit(family: Family) -> char {
     }
 }
 
+/// Joins a name and a suffix. If the result would reach [`NAME_BYTES`], the name is cut and ends with its hash.
 fn bounded(name: &str, suffix: &str) -> String {
     let room = NAME_BYTES - suffix.len();
     if name.len() < room {
@@ -217,6 +196,8 @@ fn hash(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use appliance_resources::Kind;
+
     use super::*;
 
     #[test]

@@ -7,9 +7,10 @@
 //!  nat-postrouting            ──► masquerades, also the clients of a forward whose target would reply past this host
 //! ```
 //!
-//! Each connection of a rule gets the label [`OF_NAT`]. So the node recognises it after the rule has ended, also after a restart.
+//! Each connection of a rule gets the conntrack label [`OF_NAT`]. So the node recognises it after the rule has ended, also after
+//! a restart.
 //!
-//! The networks of the clients are in a set, and many interfaces in a chain (`alternatives`). All NAT with the same list shares them.
+//! A list of client networks becomes a set, and a long list of interfaces a chain (`alternatives`). Rules with the same list share them.
 //!
 //! These chains filter nothing that the policy decides, so `disarm` leaves them alone.
 
@@ -25,13 +26,14 @@ use ipnet::IpNet;
 
 use crate::nft::ruleset::OF_NAT;
 use crate::nft::{
-    Chain, CtState, Element, Expr, Family, Hook, HookPoint, Interim, Op, PortRange, Rule, Set, SetKind, Side,
+    Chain, CtState, Element, Expr, Family, Hook, HookPoint, Interim, Op, PortRange, Purpose, Rule, RuleLabel,
+    Set, SetKind, Side,
 };
 use crate::rule_renderer::alternatives::{self, Conditions};
-use crate::rule_renderer::failsafe_groups::Group;
+use crate::rule_renderer::failsafe_groups::FailsafeGroup;
 use crate::rule_renderer::names::NAT_PREFIX;
 use crate::rule_renderer::rule_matches::in_nets;
-use crate::rule_renderer::{Table, ipvs, purposes, samples};
+use crate::rule_renderer::{Table, ipvs, released, samples};
 
 const PREROUTING: &str = "nat-prerouting";
 const POSTROUTING: &str = "nat-postrouting";
@@ -81,8 +83,8 @@ pub struct NatOptions {
 pub struct Guard {
     /// The interfaces that forward because the administrator wants that.
     pub(crate) forwarding: BTreeSet<String>,
-    /// With the module br_netfilter, the packets between the ports of a bridge meet the hook for forwarded ones. No rule can tell them
-    /// from packets that are routed back to the same bridge, so this is empty without that module.
+    /// The bridges within which the guard accepts packets. The module br_netfilter shows these packets to the hook for forwarded ones.
+    /// Without the module this is empty, because the same rule would then only accept packets that are routed back to the same bridge.
     pub(crate) bridges: BTreeSet<String>,
 }
 
@@ -90,7 +92,7 @@ type Forward<'a> = (&'a Nat, &'a PortForward);
 
 /// The forwarded connections of one masquerading in one IP version.
 struct MasqueradedPath<'a> {
-    name: &'a str,
+    label: RuleLabel,
     masquerading: &'a Masquerading,
     family: Family,
     conditions: Conditions,
@@ -114,6 +116,7 @@ pub(super) fn render(table: &mut Table<'_>) {
     }
 }
 
+/// Adds the chains that give the packets of port forwards their new destination.
 fn translate_destinations(table: &mut Table<'_>, forwards: &[Forward<'_>]) {
     let whole = whole_addresses(table);
     let to_whole = (!whole.is_empty()).then(|| Expr::goto(WHOLE_ADDRESSES));
@@ -141,7 +144,7 @@ fn translate_destinations(table: &mut Table<'_>, forwards: &[Forward<'_>]) {
     add_chain(table, "nat-output", Some(Hook::nat(HookPoint::Output, DESTINATION_PRIORITY)), rules);
 }
 
-/// The forwards that also take the ports of SSH and of the cluster.
+/// The forwards that give an address to another machine with all its ports, even those of SSH and of the cluster.
 fn whole_addresses<'a>(table: &Table<'a>) -> Vec<Forward<'a>> {
     let advertised = &table.options.always_open.advertised;
     let forwards = table.structure.nat.iter().filter_map(|nat| Some((nat, nat.forward()?)));
@@ -150,7 +153,7 @@ fn whole_addresses<'a>(table: &Table<'a>) -> Vec<Forward<'a>> {
 }
 
 /// The rules that run `action` for the arriving TCP packets of these forwards, before NAT.
-pub(super) fn to_whole_addresses(table: &mut Table<'_>, label: &str, action: &[Expr]) -> Vec<Rule> {
+pub(super) fn to_whole_addresses(table: &mut Table<'_>, label: &RuleLabel, action: &[Expr]) -> Vec<Rule> {
     let mut rules = Vec::new();
     for (nat, forward) in whole_addresses(table) {
         for (_, mut conditions) in clients(table, nat) {
@@ -162,7 +165,8 @@ pub(super) fn to_whole_addresses(table: &mut Table<'_>, label: &str, action: &[E
     rules
 }
 
-/// The command refuses a forward for the ports of SSH and the cluster, but a host can get one later, through a label or a new SSH port.
+/// The rules that keep the ports of SSH and of the cluster from being forwarded. The command refuses such a forward, but a host can get
+/// one later, through a label or a new SSH port.
 ///
 /// A failsafe port is reserved only for its own clients. The forward allows the port for its clients too, so these must be translated,
 /// or they would reach the SSH server in spite of `--ssh-from`.
@@ -177,7 +181,7 @@ fn reserved_ports(table: &mut Table<'_>, verdict: &Expr) -> Vec<Rule> {
     }
 
     let failsafes = table.structure.settings.failsafe_inbound.iter().filter(|open| open.protocol == TCP);
-    for group in Group::all(&Vec::from_iter(failsafes)) {
+    for group in FailsafeGroup::all(&Vec::from_iter(failsafes)) {
         rules.push(reserve(&group.matches(table, Side::Destination, Side::Source)));
     }
     rules
@@ -219,6 +223,7 @@ fn by_port(table: &mut Table<'_>, forwards: &[Forward<'_>], ports: RangeInclusiv
     rules
 }
 
+/// The rules that translate the destination for one forward.
 fn translations(table: &mut Table<'_>, nat: &Nat, forward: &PortForward) -> Vec<Rule> {
     let mut rules = Vec::new();
     let mut translate = |table: &mut Table<'_>, forward: &PortForward| {
@@ -270,7 +275,7 @@ fn forward_rules(
             let mut conditions = clients.clone();
             conditions.head.extend(protocol.clone());
             conditions.head.extend_from_slice(destination);
-            rules.extend(conditions.rules(table, &nat.name, action));
+            rules.extend(conditions.rules(table, &nat.name.clone().into(), action));
         }
     }
     rules
@@ -281,7 +286,10 @@ fn forward_rules(
 pub(super) fn forwarded_rules(table: &mut Table<'_>, nat: &Nat, action: &[Expr]) -> Vec<Rule> {
     let Some(forward) = nat.forward() else {
         let paths = masqueraded_paths(table, nat);
-        return paths.into_iter().flat_map(|path| path.conditions.rules(table, path.name, action)).collect();
+        return paths
+            .into_iter()
+            .flat_map(|path| path.conditions.rules(table, &path.label, action))
+            .collect();
     };
     let Some(target) = forward.address else { return Vec::new() };
 
@@ -323,28 +331,30 @@ fn masqueraded_paths<'a>(table: &mut Table<'_>, nat: &'a Nat) -> Vec<Masqueraded
         // The host's own packets have no arriving interface.
         conditions.head.push(Expr::interfaces(Side::Source, ANY));
         conditions.interfaces.push(alternatives::interfaces(Side::Destination, &masquerading.out_on));
-        paths.push(MasqueradedPath { name: &nat.name, masquerading, family, conditions });
+        paths.push(MasqueradedPath { label: nat.name.clone().into(), masquerading, family, conditions });
     }
     paths
 }
 
 fn masquerading_rules(table: &mut Table<'_>, path: &MasqueradedPath<'_>) -> Vec<Rule> {
-    let MasqueradedPath { name, masquerading, family, conditions } = path;
+    let MasqueradedPath { label, masquerading, family, conditions } = path;
     let mut rules = Vec::new();
 
     let except = Vec::from_iter(masquerading.except.iter().copied().filter(|net| Family::of(net) == *family));
     if !except.is_empty() {
         let mut excepted = conditions.clone();
         excepted.tail.extend(in_nets(table, Side::Destination, *family, &except));
-        rules.extend(excepted.rules(table, name, &[Expr::accept()]));
+        rules.extend(excepted.rules(table, label, &[Expr::accept()]));
     }
 
     let translate =
         labelled(table, masquerading.source(*family).map_or(Expr::Masquerade, Expr::TranslateSource));
-    rules.extend(conditions.clone().rules(table, name, &translate));
+    rules.extend(conditions.clone().rules(table, label, &translate));
     rules
 }
 
+/// Adds the chains that give packets a new source: for masquerading, and for the clients of a forward whose target would reply past
+/// this host.
 fn translate_sources(
     table: &mut Table<'_>,
     forwards: &[Forward<'_>],
@@ -385,7 +395,7 @@ fn add_forward_chain(table: &mut Table<'_>, to_targets: &[Vec<Expr>], masquerade
         // A connection that began while the table was missing is known, and a host without an endpoint has no other rule for UDP.
         rules.push(with("severed", &[Expr::Severed], Expr::drop()));
 
-        let accept = |label: &str, matches: &[Expr]| with(label, matches, Expr::accept());
+        let accept = |label: &'static str, matches: &[Expr]| with(label, matches, Expr::accept());
         rules.extend(
             known_connections(table, guard).iter().map(|matches| accept("known connections", matches)),
         );
@@ -397,7 +407,7 @@ fn add_forward_chain(table: &mut Table<'_>, to_targets: &[Vec<Expr>], masquerade
         for path in masqueraded {
             let mut conditions = path.conditions.clone();
             conditions.head.push(Expr::CtState(vec![CtState::New]));
-            rules.extend(conditions.rules(table, path.name, &admit));
+            rules.extend(conditions.rules(table, &path.label, &admit));
         }
 
         let from = |name: &String| [Expr::Interface { side: Side::Source, name: name.clone() }];
@@ -406,8 +416,8 @@ fn add_forward_chain(table: &mut Table<'_>, to_targets: &[Vec<Expr>], masquerade
 
         // A late packet of a masqueraded connection is invalid, and `drops` must not blame a missing NAT rule for it.
         let invalid =
-            with(purposes::INVALID, &[Expr::CtState(vec![CtState::Invalid]), Expr::Counter], Expr::drop());
-        for mut rule in [invalid, with(purposes::ONLY_FOR_NAT, &[Expr::Counter], Expr::drop())] {
+            with(Purpose::Invalid, &[Expr::CtState(vec![CtState::Invalid]), Expr::Counter], Expr::drop());
+        for mut rule in [invalid, with(Purpose::OnlyForNat, &[Expr::Counter], Expr::drop())] {
             samples::redirect(&mut rule, table.options.samples);
             rules.push(rule);
         }
@@ -425,9 +435,8 @@ fn known_connections(table: &Table<'_>, guard: &Guard) -> Vec<Vec<Expr>> {
         return vec![vec![known]];
     }
 
-    // The connections that version 0.5.0 has admitted lack the label, so any translated one passes. That is safe only if no interface
-    // forwards by itself, because the NAT of another table could otherwise complete such a path.
-    let unlabelled = guard.forwarding.is_empty().then(|| vec![known.clone(), Expr::Translated]);
+    // This match is safe only if no interface forwards by itself, because the NAT of another table could otherwise complete such a path.
+    let unlabelled = guard.forwarding.is_empty().then(|| released::unlabelled_nat_connections(known.clone()));
 
     unlabelled.into_iter().chain([vec![known, Expr::HasLabel(OF_NAT)]]).collect()
 }
@@ -458,14 +467,15 @@ fn clients(table: &mut Table<'_>, nat: &Nat) -> Vec<(Family, Conditions)> {
     by_family
 }
 
-/// `Table::add_chain` would also take samples of severed connections, whose rule has no counter.
+/// Adds a chain without leading its drops to `samples`, as `Table::add_chain` would. That would also take samples of severed
+/// connections, whose rule has no counter.
 pub(super) fn add_chain(table: &mut Table<'_>, name: &str, hook: Option<Hook>, rules: Vec<Rule>) {
     let chain = Chain { hook, ..Chain::new(rules).with_interim(Interim::Whole) };
 
     table.ruleset.chains.insert(name.to_owned(), chain);
 }
 
-fn with(label: &str, matches: &[Expr], action: Expr) -> Rule {
+fn with(label: impl Into<RuleLabel>, matches: &[Expr], action: Expr) -> Rule {
     Rule::new(label, [matches, &[action]].concat())
 }
 

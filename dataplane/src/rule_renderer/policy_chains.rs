@@ -8,11 +8,12 @@ use std::sync::Arc;
 use appliance_resources::packet::stage::{OnAllow, OnDeny};
 use appliance_resources::{Action, Kind, PolicyType, ResourceKey};
 
-use crate::nft::{Chain, Expr, Family, LogPrefix, Rule, Set, SetKind};
+use crate::nft::rule_label::words;
+use crate::nft::{Chain, Expr, Family, LogPrefix, Rule, RuleLabel, Set, SetKind};
 use crate::policy::rules::{PolicyRule, Rules, name_hash};
 use crate::rule_renderer::index::{Item, PartNames, divide};
 use crate::rule_renderer::rule_matches::kernel_rules;
-use crate::rule_renderer::{Table, ipvs, names, protected_host, purposes};
+use crate::rule_renderer::{Table, ipvs, names, protected_host};
 
 /// How long a limit counts as full after the last source for which it had no room. Monitoring needs some minutes to see it.
 const FULL_LIMIT_SECONDS: u32 = 600;
@@ -28,7 +29,8 @@ pub(super) struct RuleChain {
 }
 
 impl RuleChain {
-    /// `allow` and `deny` are those of the stage.
+    /// `allow` and `deny` are the actions of the stage. If nothing in the policy can reject a packet, all stages share the chain that
+    /// drops.
     pub(super) fn new(
         table: &Table<'_>,
         rules: &Arc<Rules>,
@@ -40,7 +42,7 @@ impl RuleChain {
         RuleChain { rules: Arc::clone(rules), direction, allow, deny }
     }
 
-    /// The jump to this chain, which `policy_lists` adds later.
+    /// The jump to this chain. `policy_lists::add_chains` renders the chain later.
     pub(super) fn jump(self, table: &mut Table<'_>) -> Expr {
         let name = self.name();
         table.used.insert(name.clone(), self);
@@ -52,14 +54,6 @@ impl RuleChain {
     }
 }
 
-/// The direction in Calico's words.
-pub(crate) fn direction(direction: PolicyType) -> &'static str {
-    match direction {
-        PolicyType::Ingress => "ingress",
-        PolicyType::Egress => "egress",
-    }
-}
-
 /// The kernel rules for one rule of a policy or profile.
 fn rule(table: &mut Table<'_>, chain: &RuleChain, index: usize) -> Vec<Rule> {
     let (rules, rule) = (&chain.rules, &chain.rules.rules(chain.direction)[index]);
@@ -67,79 +61,92 @@ fn rule(table: &mut Table<'_>, chain: &RuleChain, index: usize) -> Vec<Rule> {
     if let Some(to_limit) = limit(table, &rules.key, chain.direction, index, rule, &actions) {
         actions = vec![to_limit];
     }
-    kernel_rules(table, rule, &label(&rules.key, chain.direction, index), &actions)
+
+    let label = RuleLabel::Policy { direction: chain.direction, index, policy: (*rules.key).clone() };
+    kernel_rules(table, rule, &label, &actions)
 }
 
-/// Those for all of its rules, without parts.
+/// The kernel rules for all rules of a policy or profile, in one sequence.
 pub(super) fn plain(table: &mut Table<'_>, chain: &RuleChain) -> Vec<Rule> {
     (0..chain.rules.rules(chain.direction).len()).flat_map(|index| rule(table, chain, index)).collect()
 }
 
-/// The same with parts, if there are many.
+/// The same, but many rules are divided into parts (`index`).
 pub(super) fn divided(table: &mut Table<'_>, chain: &RuleChain) -> Vec<Rule> {
-    let (own, sizes) = (chain.rules.rules(chain.direction), table.options.parts);
+    let own = chain.rules.rules(chain.direction);
+    let sizes = table.options.parts;
     if !sizes.divides(own.len()) {
         return plain(table, chain);
     }
-    let (owner, indexes, name) =
-        (chain.name(), Vec::from_iter(0..own.len()), |index: usize| format!("rule {index}"));
+
+    let name = |index: usize| format!("rule {index}");
     let item = |&index: &usize| {
         let may_end = own[index].action == Action::Pass;
         // The Pass rule of a profile sets no bit, so its `return` would end only a part.
         let stays = may_end && chain.rules.key.kind == Kind::Profile;
         Item { name: name(index), conditions: (!stays).then(|| &own[index..=index]), may_end }
     };
-    let sections = sizes.sections(&indexes, |_| 1, |index| name_hash(&name(*index)));
-    sections
-        .flat_map(|section| {
-            divide(table, PartNames::of(&owner), section.iter().map(item).collect(), |table, at, _| {
-                rule(table, chain, section[at])
-            })
-        })
-        .collect()
+
+    let owner = chain.name();
+    let indexes = Vec::from_iter(0..own.len());
+    let mut rules = Vec::new();
+    for section in sizes.sections(&indexes, |_| 1, |index| name_hash(&name(*index))) {
+        let items = section.iter().map(item).collect();
+        rules.extend(divide(table, PartNames::of(&owner), items, |table, at, _| {
+            rule(table, chain, section[at])
+        }));
+    }
+    rules
 }
 
-/// For a rule with a limit: adds a chain that drops the new connections of a source beyond it, and runs `accept` for the others.
-/// Returns the verdict that goes there.
+/// Adds the chain for the rate limit of a rule, and returns the verdict that goes there. `None` if the rule has no limit. The chain
+/// drops the new connections of a source that exceeds the limit, and runs `accept` for all other packets.
 pub(super) fn limit(
     table: &mut Table<'_>,
     key: &ResourceKey,
-    way: PolicyType,
+    direction: PolicyType,
     index: usize,
     rule: &PolicyRule,
     accept: &[Expr],
 ) -> Option<Expr> {
     let limit = rule.options.limit?;
-    let (name, label) = (names::limit(key, direction(way), index), label(key, way, index));
+    let name = names::limit(key, direction, index);
+    let label = RuleLabel::Policy { direction, index, policy: key.clone() };
+    let with_label = |exprs| Rule::new(label.clone(), exprs);
+
+    // These packets must not count, because the limit has seen their connection already.
     let counted_before = if rule.is_before_nat { protected_host::was_published(table) } else { None };
     let uncounted = ipvs::later_packets(table).into_iter().chain(counted_before);
-    let mut rules = Vec::from_iter(uncounted.map(|matches| Rule::new(&label, [&matches, accept].concat())));
+    let mut rules = Vec::from_iter(uncounted.map(|matches| with_label([&matches, accept].concat())));
+
     let full = names::full_limit(&name, limit);
     table.add_set(full.clone(), Set::timed(SetKind::RecordedFamilies));
     for family in Family::ALL {
         let set = names::sources(&name, limit, family);
         table.add_set(set.clone(), Set::timed(SetKind::Sources(family)));
         let over = Expr::OverLimit { family, set: set.clone(), limit };
-        rules.push(Rule::new(
-            &label,
-            vec![Expr::NfProto(family), Expr::FirstPacket, over, Expr::Counter, Expr::drop()],
-        ));
+        rules.push(with_label(vec![
+            Expr::NfProto(family),
+            Expr::FirstPacket,
+            over,
+            Expr::Counter,
+            Expr::drop(),
+        ]));
+
+        // A source that found no room in the set is not limited. This rule records that, so that the node can report it.
         let record = Expr::RecordFamily { set: full.clone(), seconds: FULL_LIMIT_SECONDS };
         rules.push(Rule::new(
-            &format!("{}{}", purposes::FULL_LIMIT, names::object(key)),
+            RuleLabel::FullLimit { policy: key.clone() },
             vec![Expr::NfProto(family), Expr::FirstPacket, Expr::Uncounted { family, set, limit }, record],
         ));
     }
-    rules.push(Rule::new(&label, accept.to_vec()));
+
+    rules.push(with_label(accept.to_vec()));
     table.add_chain(&name, Chain::new(rules));
     Some(Expr::goto(name))
 }
 
-/// Direction and number are first, because a long label is cut at the end.
-pub(crate) fn label(key: &ResourceKey, way: PolicyType, index: usize) -> String {
-    format!("{} {index} {}", direction(way), names::object(key))
-}
-
+/// The statements and the verdict of a rule.
 fn actions(table: &Table<'_>, chain: &RuleChain, rule: &PolicyRule) -> Vec<Expr> {
     let settings = &table.structure.settings;
     let mut exprs = vec![Expr::Counter];
@@ -182,7 +189,7 @@ fn log_prefix(configured: &str, key: &ResourceKey, tier: &str) -> LogPrefix {
         }
         match characters.next() {
             Some('t') => text.push_str(tier),
-            Some('k') => text.push_str(names::short_kind(key.kind)),
+            Some('k') => text.push_str(words::short_kind(key.kind)),
             Some('n') => text.push_str(&key.name),
             Some('p') => text.push_str(&key.full_name()),
             Some(other) => text.extend(['%', other]),

@@ -1,26 +1,27 @@
 //! The rules that lead a packet through the policies of one tier.
 //!
 //! Usually each policy has a chain, and the list has a jump to it. A long list is divided (`index`), and shared by all endpoints
-//! that have it. On a host with very many policies, a part has the rules of a short policy instead of the jump: for each change, nft
-//! reads all chains of the table, and the kernel checks all jumps.
+//! that have it. On a host with very many policies, a short policy is *inlined*: a part has its rules in place of the jump. That makes
+//! changes faster, because for each of them nft reads all chains of the table, and the kernel checks all jumps.
 
 use std::sync::Arc;
 
 use appliance_resources::Action;
 use appliance_resources::packet::stage::StageInfo;
 
-use crate::nft::{Chain, Rule};
+use crate::nft::rule_label::words;
+use crate::nft::{Chain, Purpose, Rule, RuleLabel};
 use crate::policy::desired::{PolicyList, Rules};
 use crate::rule_renderer::cache::PieceId;
-use crate::rule_renderer::index::{self, Item, PartNames, Place, Purpose};
+use crate::rule_renderer::index::{self, Item, ItemPlace, ListUse, PartNames};
 use crate::rule_renderer::policy_chains::{self, RuleChain};
 use crate::rule_renderer::sections::Owner;
 use crate::rule_renderer::{Table, names};
 
-/// A policy with more rules keeps its chain, because each list would have a copy of them.
+/// Upper limit for the rules of an inlined policy, because each list has its own copy of them.
 const INLINED_RULES_MAX: usize = 4;
 
-/// A longer name would be cut in the label, which is all that identifies an inlined rule.
+/// Upper limit for the name of an inlined policy. Only the label identifies its rules, and a longer name would be cut there.
 const INLINED_NAME_BYTES_MAX: usize = 95;
 
 /// The policies of a tier in a stage. There is at least one.
@@ -32,33 +33,43 @@ pub(super) struct List<'a> {
 }
 
 impl List<'_> {
-    /// The rules for the chain `endpoint`. In a short list, their labels begin with `label`.
-    pub(super) fn render(self, table: &mut Table<'_>, endpoint: &str, label: &str) -> Vec<Rule> {
-        let (List { tier, policies, stage }, sizes) = (self, table.options.parts);
+    /// The rules for the chain `endpoint`. In a short list, they belong to the endpoint, and `label` makes their labels.
+    pub(super) fn render(
+        self,
+        table: &mut Table<'_>,
+        endpoint: &str,
+        label: &dyn Fn(Purpose) -> RuleLabel,
+    ) -> Vec<Rule> {
+        let List { tier, policies, stage } = self;
+        let sizes = table.options.parts;
         if !sizes.divides(policies.len()) {
-            let (label, mut may_have_passed, mut rules) = (format!("{label}: "), false, Vec::new());
+            let mut rules = Vec::new();
+            let mut may_have_passed = false;
             for policy in policies.iter() {
-                let jump = self.jump(table, policy, &label);
+                let jump = self.jump(table, policy, label);
                 rules.push(if may_have_passed { unless_passed(table, jump) } else { jump });
                 may_have_passed |= policy.has_pass(stage.direction());
             }
             return rules;
         }
+
         let inlines = sizes.inlines(table.structure.policies.len());
-        let purpose =
-            Purpose::Enforce { direction: stage.direction(), allow: stage.allow, deny: stage.deny, inlines };
+        let list_use =
+            ListUse::Enforce { direction: stage.direction(), allow: stage.allow, deny: stage.deny, inlines };
         let owner = Owner { tier: names::tier(tier, stage.name), endpoint };
-        let rules = table.in_sections(policies, &purpose, &owner, |table, names, section| {
+        let rules = table.in_sections(policies, &list_use, &owner, |table, names, section| {
             self.section(table, names, section, inlines)
         });
         if !policies.has_pass(stage.direction()) {
             return rules;
         }
+
         // After a Pass, the chain of the endpoint must not return, but continue with the next tier.
         let ended = index::return_if_ended(table);
         rules.into_iter().filter(|rule| *rule != ended).map(|jump| unless_passed(table, jump)).collect()
     }
 
+    /// The rules for one section of a long list.
     fn section(
         self,
         table: &mut Table<'_>,
@@ -68,31 +79,32 @@ impl List<'_> {
     ) -> Vec<Rule> {
         let direction = self.stage.direction();
         let items = section.iter().map(|policy| Item {
-            name: names::object(&policy.key),
+            name: words::object(&policy.key),
             conditions: Some(policy.rules(direction)),
             may_end: policy.has_pass(direction),
         });
+
         index::divide(table, names, items.collect(), |table, at, place| {
             let policy = &section[at];
-            if inlines && place == Place::Part && self.is_short(policy) {
+            if inlines && place == ItemPlace::Part && self.can_inline(policy) {
                 return policy_chains::plain(table, &self.chain(table, policy));
             }
             let ended = policy.has_pass(direction).then(|| index::return_if_ended(table));
-            [self.jump(table, policy, "")].into_iter().chain(ended).collect()
+            [self.jump(table, policy, &RuleLabel::Plain)].into_iter().chain(ended).collect()
         })
     }
 
-    /// A Log rule keeps its chain, because all endpoints share its rate.
-    fn is_short(self, policy: &Rules) -> bool {
+    /// Whether a policy can be inlined. One with a Log rule cannot, because all endpoints share the rate limit of that rule.
+    fn can_inline(self, policy: &Rules) -> bool {
         let rules = policy.rules(self.stage.direction());
         rules.len() <= INLINED_RULES_MAX
-            && names::object(&policy.key).len() <= INLINED_NAME_BYTES_MAX
+            && words::object(&policy.key).len() <= INLINED_NAME_BYTES_MAX
             && rules.iter().all(|rule| rule.action != Action::Log)
     }
 
-    fn jump(self, table: &mut Table<'_>, policy: &Arc<Rules>, label: &str) -> Rule {
+    fn jump(self, table: &mut Table<'_>, policy: &Arc<Rules>, label: &dyn Fn(Purpose) -> RuleLabel) -> Rule {
         let jump = self.chain(table, policy).jump(table);
-        Rule::new(&format!("{label}{}: {}", policy.tier, names::object(&policy.key)), vec![jump])
+        Rule::new(label(format!("{}: {}", policy.tier, words::object(&policy.key)).into()), vec![jump])
     }
 
     fn chain(self, table: &Table<'_>, policy: &Arc<Rules>) -> RuleChain {
@@ -100,6 +112,7 @@ impl List<'_> {
     }
 }
 
+/// Adds the condition that no Pass rule has ended the tier.
 fn unless_passed(table: &Table<'_>, mut rule: Rule) -> Rule {
     rule.exprs_mut().splice(..0, table.unless_passed(true));
     rule

@@ -1,9 +1,11 @@
 //! The rules that the endpoint of a protected host adds (`appliance_resources::protection`).
 //!
-//! Before NAT, the kernel does not know whether a container publishes a port. So `published` sends each new connection to an
-//! address of the host through the chain of `input`, and labels it. With this label, `input` does not evaluate the packet again.
-//! A bit of the packet mark would disturb mangle rules and policy routing, so only a kernel without labels gets one: that of
-//! `output-translated`, which no arriving packet needs.
+//! A port that a container publishes must obey the same rules as a port of the host, but NAT leads its packets past the stage `input`.
+//! So the stage `published`, which runs before NAT, sends each new connection to an address of the host through the endpoint's chain
+//! for `input`. It gives the connection a conntrack label, with which `input` does not evaluate the packet a second time.
+//!
+//! A kernel without such labels gets a bit of the packet mark in their place: that of `output-translated`, which no arriving packet
+//! needs. The label is preferred, because a bit of the mark can disturb mangle rules and policy routing.
 
 use std::collections::BTreeSet;
 
@@ -12,12 +14,9 @@ use appliance_resources::packet::{LOOPBACK, TCP, UDP};
 use appliance_resources::protection::{BRIDGE_SERVICES, Bridge, DHCP_SERVER_PORTS, DNS_PORT};
 use ipnet::IpNet;
 
-use crate::nft::{Chain, CtState, Element, Expr, Family, Interim, Op, Rule, Set, SetKind, Side};
+use crate::nft::{Chain, CtState, Element, Expr, Family, Interim, Op, Purpose, Rule, Set, SetKind, Side};
 use crate::policy::desired::Protected;
-use crate::rule_renderer::{Table, ipvs, purposes};
-
-/// The label of the rules that leave a packet to another stage.
-pub(crate) const OTHER_STAGE: &str = "for another stage";
+use crate::rule_renderer::{Table, ipvs};
 
 /// The bit in the label of a connection that `published` has evaluated.
 const EVALUATED: u8 = 97;
@@ -41,16 +40,18 @@ pub(super) fn before_dispatch(table: &Table<'_>, stage: Stage) -> Vec<Rule> {
     }
     if stage == Stage::Published {
         let known = Expr::CtState(vec![CtState::Established, CtState::Related]);
-        rules.push(Rule::new(OTHER_STAGE, vec![known, Expr::accept()]));
+        rules.push(Rule::new(Purpose::OtherStage, vec![known, Expr::accept()]));
     }
     rules
 }
 
-/// The rules that keep packets from the endpoint.
+/// The rules that accept some packets before they reach the endpoint: those of the loopback interface, DNS and DHCP of guests, and
+/// those that another stage evaluates.
 pub(super) fn before_endpoint(table: &mut Table<'_>, stage: Stage) -> Vec<Rule> {
     let Some(Protected { scope, bridges, .. }) = &table.structure.protected else { return Vec::new() };
     let at = if stage.info().interface == InterfaceSide::Arriving { from } else { to };
     let mut rules = vec![Rule::new("loopback", vec![at(LOOPBACK), Expr::accept()])];
+
     let service = || Expr::ProtocolPortSet { side: Side::Destination, set: SERVICES.to_owned() };
     if stage == Stage::Published && scope.filters_guests {
         for name in bridges.keys() {
@@ -61,14 +62,17 @@ pub(super) fn before_endpoint(table: &mut Table<'_>, stage: Stage) -> Vec<Rule> 
             ));
         }
     } else if stage == Stage::Published {
-        rules.extend(bridges.keys().map(|name| Rule::new(OTHER_STAGE, vec![at(name), Expr::accept()])));
+        rules.extend(
+            bridges.keys().map(|name| Rule::new(Purpose::OtherStage, vec![at(name), Expr::accept()])),
+        );
     } else if stage == Stage::Input {
         let accept_evaluated = match mark_bit(table) {
             Some(bit) => vec![Expr::MarkSet(bit), Expr::clear_mark(bit), Expr::accept()],
             // The later packets of the connection must reach the rule for severed ones.
             None => vec![Expr::CtState(vec![CtState::New]), Expr::HasLabel(EVALUATED), Expr::accept()],
         };
-        rules.push(Rule::new(OTHER_STAGE, accept_evaluated));
+        rules.push(Rule::new(Purpose::OtherStage, accept_evaluated));
+
         let ports = BRIDGE_SERVICES.map(|(protocol, port)| Element::ProtocolPort { protocol, port });
         table.add_set(SERVICES, Set::new(SetKind::ProtocolPorts, ports.into_iter().collect()));
         rules.extend(
@@ -80,7 +84,8 @@ pub(super) fn before_endpoint(table: &mut Table<'_>, stage: Stage) -> Vec<Rule> 
     rules
 }
 
-/// The expressions before the `goto` from `published` to the endpoint.
+/// The expressions before the `goto` from `published` to the endpoint. They match an address of this host, and mark the connection as
+/// evaluated.
 pub(super) fn to_own_address(table: &Table<'_>) -> [Expr; 2] {
     [Expr::OwnDestination, mark_bit(table).map_or(Expr::SetLabel(EVALUATED), Expr::set_mark)]
 }
@@ -109,7 +114,7 @@ pub(super) fn needed_connections(table: &mut Table<'_>, host: &Protected) -> Opt
     jump_unless_empty(table, NEEDED, rules)
 }
 
-/// A client repeats a query over TCP if the response is large. So TCP is open wherever a failsafe port admits UDP to a resolver.
+/// Opens TCP to each resolver to which a failsafe port admits UDP, because a client repeats a query over TCP if the response is large.
 fn resolvers_over_tcp(table: &Table<'_>) -> Vec<Rule> {
     let mut rules = Vec::new();
     for net in table.options.always_open.resolvers.iter().copied().map(IpNet::from) {
@@ -140,8 +145,8 @@ pub(super) fn own_containers(table: &mut Table<'_>, host: &Protected) -> Option<
     jump_unless_empty(table, OWN_CONTAINERS, rules.collect())
 }
 
-/// With the module br_netfilter, rules for forwarding also see what ARP does for IPv4. Denying that would end the allowed connections
-/// of a guest too.
+/// Accepts IPv6 address resolution within a bridge. With the module br_netfilter, the rules for forwarded packets see these messages,
+/// unlike ARP. Denying them would also end the allowed connections of a guest.
 pub(super) fn bridged_discovery() -> Vec<Expr> {
     let discovery = Expr::IcmpType { family: Family::V6, op: Op::Eq, types: ADDRESS_RESOLUTION.to_vec() };
     vec![Expr::NfProto(Family::V6), discovery, Expr::NotRouted, Expr::accept()]
@@ -153,15 +158,17 @@ pub(super) fn end_of_forwarding(table: &mut Table<'_>, host: &Protected) -> Vec<
         return close_containers(table, host);
     }
     let mut rules = vec![Rule::new(PUBLISHED, vec![Expr::Dnat, Expr::HasLabel(EVALUATED), Expr::accept()])];
+
     // With the module br_netfilter, bridged packets meet the hook for forwarded ones.
     for name in host.bridges.keys() {
         rules.push(Rule::new("within a bridge", vec![from(name), to(name), Expr::accept()]));
     }
-    rules.push(Rule::new(purposes::FORWARDING_CLOSED, vec![Expr::Counter, Expr::drop()]));
+    rules.push(Rule::new(Purpose::ForwardingClosed, vec![Expr::Counter, Expr::drop()]));
     rules
 }
 
-/// Without these rules, a neighbour could avoid the policy for a published port with a route to the address of the container.
+/// The rules that drop packets which are addressed directly to a container. Without them, a neighbour with a route to the container's
+/// address could avoid the policy for a published port.
 fn close_containers(table: &mut Table<'_>, host: &Protected) -> Vec<Rule> {
     let admitted = host.bridges.iter().filter(|(_, bridge)| host.scope.reaches_containers(**bridge));
     let accept_from = |name: &String| Rule::new("from a guest", vec![from(name), Expr::accept()]);
@@ -169,7 +176,7 @@ fn close_containers(table: &mut Table<'_>, host: &Protected) -> Vec<Rule> {
 
     let mut rules = Vec::from_iter(admitted.map(|(name, _)| accept_from(name)));
     rules.push(Rule::new(PUBLISHED, vec![Expr::Dnat, Expr::accept()]));
-    rules.push(Rule::new(purposes::CONTAINER_ADDRESS, vec![Expr::Counter, Expr::drop()]));
+    rules.push(Rule::new(Purpose::ContainerAddress, vec![Expr::Counter, Expr::drop()]));
 
     // The containers of the named bridges keep reaching each other, but gain no access to the other containers.
     if !host.named_bridges.is_empty() {
@@ -182,7 +189,8 @@ fn close_containers(table: &mut Table<'_>, host: &Protected) -> Vec<Rule> {
     containers(host).map(|name| send_to(TO_CONTAINER, name)).chain(to_named).collect()
 }
 
-/// The bit that replaces the label. Closed forwarding needs the label, because the bit is cleared before its rules.
+/// The bit of the packet mark that replaces the conntrack label. `None` if the label is used. Closed forwarding always uses the label,
+/// because the bit is cleared before its rules run.
 fn mark_bit(table: &Table<'_>) -> Option<u32> {
     let uses_label = table.options.labels || table.structure.protected.as_ref()?.scope.closes_forwarding;
     if uses_label { None } else { Some(table.structure.settings.marks.translated) }

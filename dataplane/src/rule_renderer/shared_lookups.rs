@@ -11,19 +11,16 @@
 //!  tcp dport 80                                  clear the bit
 //! ```
 //!
-//! The mask may have only three bits, so this is the bit of Pass. It has no meaning while the rules of a policy run.
+//! The operator may grant only three bits of the mark, so these rules borrow the Pass bit. It is free while the rules of a policy run.
 
-use crate::nft::{Expr, Family, Op, Rule, Side};
-
-/// The label of a rule that only changes the bit begins with this word.
-pub(crate) const LABEL: &str = "lookup";
+use crate::nft::{Expr, Family, Op, Rule, RuleLabel, Side};
 
 /// Sets in one kernel rule. The kernel accepts 128 expressions, and a lookup has two. For more sets, all rules are repeated.
 const SETS_PER_RULE_MAX: usize = 32;
 
 /// A condition on an address: it is in one of the sets, or in none.
 #[derive(Clone)]
-pub(super) struct Lookup {
+pub(super) struct SetLookup {
     pub(super) side: Side,
     pub(super) op: Op,
     pub(super) family: Family,
@@ -32,14 +29,16 @@ pub(super) struct Lookup {
 
 /// The kernel rules of one policy rule in one family, without the conditions that need several sets.
 pub(super) struct Combinations<'a> {
-    pub(super) label: &'a str,
-    /// Cheap matches that all alternatives have. Other packets need no lookup.
+    pub(super) label: &'a RuleLabel,
+    /// Cheap matches that all alternatives have, such as `tcp dport 80` above. Each rule that changes the bit begins with them, so
+    /// other packets need no lookup.
     pub(super) guard: Vec<Expr>,
+    /// The complete matches of each alternative.
     pub(super) matches: Vec<Vec<Expr>>,
     pub(super) action: &'a [Expr],
 }
 
-impl Lookup {
+impl SetLookup {
     /// The match for one of the sets.
     pub(super) fn expr(&self, op: Op, set: &str) -> Expr {
         Expr::AddressSet { side: self.side, op, family: self.family, set: set.to_owned() }
@@ -49,17 +48,19 @@ impl Lookup {
 impl Combinations<'_> {
     /// The rules that also check `lookups`, of which there is at most one for each side. `checks` are jumps to chains that clear the
     /// bit unless the packet matches.
-    pub(super) fn with_lookups(&self, lookups: &[Lookup], checks: &[Expr], bit: u32) -> Vec<Rule> {
+    pub(super) fn with_lookups(&self, lookups: &[SetLookup], checks: &[Expr], bit: u32) -> Vec<Rule> {
         if lookups.is_empty() && checks.is_empty() {
             return self.deciding(&[]);
         }
+
         let (set, clear) = (Expr::set_mark(bit), Expr::clear_mark(bit));
-        let (required, excluded): (Vec<&Lookup>, Vec<&Lookup>) =
+        let (required, excluded): (Vec<&SetLookup>, Vec<&SetLookup>) =
             lookups.iter().partition(|lookup| lookup.op == Op::Eq);
-        let each_set = |lookup: &Lookup, change: &Expr| -> Vec<Rule> {
+        let each_set = |lookup: &SetLookup, change: &Expr| -> Vec<Rule> {
             lookup.sets.iter().map(|name| self.changing([lookup.expr(Op::Eq, name)], change)).collect()
         };
 
+        // The first condition sets the bit. Each further one can only clear it.
         let mut checks = checks.iter();
         let mut first = match required.first() {
             Some(lookup) => [vec![self.changing([], &clear)], each_set(lookup, &set)].concat(),
@@ -71,6 +72,7 @@ impl Combinations<'_> {
         first.extend(checks.map(|check| self.changing([Expr::MarkSet(bit)], check)));
         first.extend(excluded.iter().flat_map(|lookup| each_set(lookup, &clear)));
 
+        // A second required lookup clears the bit if the address is in none of its sets.
         let deciding = self.deciding(&[Expr::MarkSet(bit), clear.clone()]);
         let mut rules = match required.get(1) {
             None => [first, deciding].concat(),
@@ -86,14 +88,17 @@ impl Combinations<'_> {
         rules
     }
 
+    /// The rules that run the action, one for each alternative.
     fn deciding(&self, before_action: &[Expr]) -> Vec<Rule> {
-        let rule =
-            |matches: &Vec<Expr>| Rule::new(self.label, [matches, before_action, self.action].concat());
+        let rule = |matches: &Vec<Expr>| {
+            Rule::new(self.label.clone(), [matches, before_action, self.action].concat())
+        };
         self.matches.iter().map(rule).collect()
     }
 
+    /// A rule that only changes the bit, directly or through a jump.
     fn changing(&self, matches: impl IntoIterator<Item = Expr>, change: &Expr) -> Rule {
         let exprs = self.guard.iter().cloned().chain(matches).chain([change.clone()]);
-        Rule::new(&format!("{LABEL} {}", self.label), exprs.collect())
+        Rule::new(RuleLabel::Lookup(Some(Box::new(self.label.clone()))), exprs.collect())
     }
 }

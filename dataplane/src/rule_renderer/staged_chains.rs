@@ -4,36 +4,34 @@
 //! staged ones were enforced, but a rule that decides only returns, and the rules of staged policies that deny count the
 //! packet. So no verdict changes.
 //!
-//! The endpoint jumps to the chain of each tier in turn, because the kernel allows only 16 nested chains. Here, the bit of Pass
+//! The endpoint jumps to the chain of each tier in turn, because the kernel allows only 16 nested chains. Here, the Pass bit
 //! means that the packet is decided: it skips the later tiers, and leaves all parts of a long tier.
 
+use std::fmt::Display;
 use std::sync::Arc;
 
 use appliance_resources::packet::stage::{AtTheEnd, Stage};
 use appliance_resources::{Action, PolicyType, ResourceKey};
 
-use crate::nft::{Chain, Expr, Interim, Rule};
+use crate::nft::rule_label::words;
+use crate::nft::{Chain, Expr, Interim, Purpose, Rule, RuleLabel};
 use crate::policy::desired::{Endpoint, EndpointTier, PolicyList, ProfileRef};
 use crate::policy::rules::{Rules, name_hash};
-use crate::rule_renderer::index::{Item, Place, Purpose, divide};
-use crate::rule_renderer::policy_chains::direction;
+use crate::rule_renderer::index::{Item, ItemPlace, ListUse, divide};
 use crate::rule_renderer::rule_matches::kernel_rules;
 use crate::rule_renderer::sections::Owner;
 use crate::rule_renderer::{Table, names};
-
-/// The label of a rule that counts begins with this word and the policy.
-pub(crate) const LABEL: &str = "staged";
 
 /// The chains of one endpoint in one stage.
 #[derive(Clone)]
 pub(super) struct Staged {
     /// In the order of their tiers.
     pub(super) chains: Vec<String>,
-    /// Then the bit must be clear before them, and may be set afterwards.
+    /// Whether the chains use the Pass bit. Then the caller must clear it before them and after them.
     pub(super) uses_pass_bit: bool,
 }
 
-/// Adds these chains. `None` without staged policies.
+/// Adds the chains that count for an endpoint in one stage. `None` if no staged policy has an effect there.
 pub(super) fn render<'a>(
     table: &mut Table<'a>,
     stage: Stage,
@@ -45,21 +43,27 @@ pub(super) fn render<'a>(
     let tiers = endpoint.staged.get(&info.policies).into_iter().flatten();
     let tiers: Vec<&EndpointTier> = tiers.filter(applies).collect();
     if !tiers.is_empty() {
+        // Endpoints with the same long lists share their chains.
         let known = table.staged.iter().find(|(of, known, _)| *of == stage && *known == tiers);
         return known
             .map(|(.., staged)| staged.clone())
             .or_else(|| Some(tier_chains(table, stage, key, tiers)));
     }
+
+    // No policy is left for this direction. If that is because a staged policy replaces one, the profiles would decide, and each packet
+    // that they do not match would be denied because of the staged policy.
     let replacing =
         endpoint.replacing.get(&info.direction()).filter(|_| info.end == AtTheEnd::TiersAndProfiles)?;
     let mut chain = TierChain { direction: info.direction(), is_last: true, rules: Vec::new() };
     chain.profiles(table, &endpoint.profiles);
-    replacing.iter().for_each(|key| chain.push(key, "no rule matched", vec![Expr::Counter]));
+    replacing.iter().for_each(|key| chain.count(key, &Purpose::NoRuleMatched));
+
     let name = names::staged(stage, key, 0);
     table.add_chain(&name, Chain::new(chain.rules).with_interim(Interim::Empty));
     Some(Staged { chains: vec![name], uses_pass_bit: false })
 }
 
+/// Adds one chain for each tier.
 fn tier_chains<'a>(
     table: &mut Table<'a>,
     stage: Stage,
@@ -67,25 +71,31 @@ fn tier_chains<'a>(
     tiers: Vec<&'a EndpointTier>,
 ) -> Staged {
     let info = stage.info();
-    let (mut chains, mut is_divided) = (Vec::new(), false);
+
+    let mut chains = Vec::new();
+    let mut is_divided = false;
     for (index, tier) in tiers.iter().enumerate() {
         let is_last = index + 1 == tiers.len();
         let mut chain = TierChain { direction: info.direction(), is_last, rules: Vec::new() };
         let (name, list) = (names::staged(stage, key, index), tier.policies(info.direction()));
         if chain.is_long(table, list) {
-            let tier = names::tier(&tier.name, &format!("{}/{LABEL}", info.name));
+            let tier = names::tier(&tier.name, &format!("{}/staged", info.name));
             chain.rules = chain.divided(table, list, &Owner { tier, endpoint: &name });
             is_divided = true;
         } else {
-            chain.rules =
-                chain.deciding(list.iter()).flat_map(|rule| chain.rule(table, rule, Place::Owner)).collect();
+            chain.rules = chain
+                .deciding(list.iter())
+                .flat_map(|rule| chain.rule(table, rule, ItemPlace::Owner))
+                .collect();
         }
+
         if tier.denies_at_the_end(&info) {
             chain.deny_at_the_end(table, tier);
         }
         table.add_chain(&name, Chain::new(chain.rules).with_interim(Interim::Empty));
         chains.push(name);
     }
+
     let staged = Staged { chains, uses_pass_bit: is_divided || tiers.len() > 1 };
     table.staged.extend(is_divided.then(|| (stage, tiers, staged.clone())));
     staged
@@ -103,6 +113,7 @@ struct TierChain {
 }
 
 impl TierChain {
+    /// The rules of these policies that can decide about a packet, which are all but the Log rules.
     fn deciding<'a>(
         &self,
         policies: impl Iterator<Item = &'a Arc<Rules>>,
@@ -113,6 +124,7 @@ impl TierChain {
         })
     }
 
+    /// Whether the list has enough rules to be divided into parts. It stops counting at that number.
     fn is_long(&self, table: &Table<'_>, list: &PolicyList) -> bool {
         (1..).zip(self.deciding(list.iter())).any(|(count, _)| table.options.parts.divides(count))
     }
@@ -120,7 +132,7 @@ impl TierChain {
     fn divided(&self, table: &mut Table<'_>, list: &PolicyList, owner: &Owner<'_>) -> Vec<Rule> {
         table.in_sections(
             list,
-            &Purpose::Count { direction: self.direction, is_last: self.is_last },
+            &ListUse::Count { direction: self.direction, is_last: self.is_last },
             owner,
             |table, names, policies| {
                 let (all, mut rules) = (Vec::from_iter(self.deciding(policies.iter())), Vec::new());
@@ -139,7 +151,8 @@ impl TierChain {
 
     fn item<'a>(&self, of @ (policy, index): RuleOf<'a>) -> Item<'a> {
         let rule = &policy.rules(self.direction)[index];
-        // Only a decided packet can leave all parts.
+        // A packet leaves all parts only if it counts as decided. A Pass rule before a further tier decides nothing, so it
+        // cannot be in a part.
         let stays = rule.action == Action::Pass && !self.is_last;
         Item {
             name: item_name(of),
@@ -148,53 +161,60 @@ impl TierChain {
         }
     }
 
-    fn rule(&self, table: &mut Table<'_>, (policy, index): RuleOf<'_>, place: Place) -> Vec<Rule> {
+    /// The kernel rules for one rule. They count the packet if a staged policy denies it, and mark it as decided if later rules must be
+    /// skipped.
+    fn rule(&self, table: &mut Table<'_>, (policy, index): RuleOf<'_>, place: ItemPlace) -> Vec<Rule> {
         let rule = &policy.rules(self.direction)[index];
         let mut action =
             Vec::from_iter((rule.action == Action::Deny && policy.is_staged()).then_some(Expr::Counter));
-        if place == Place::Part || (!self.is_last && rule.action != Action::Pass) {
+        if place == ItemPlace::Part || (!self.is_last && rule.action != Action::Pass) {
             action.push(decided(table));
         }
         action.push(Expr::ret());
-        kernel_rules(table, rule, &self.label(&policy.key, &index.to_string()), &action)
+        kernel_rules(table, rule, &self.label(&policy.key, &index), &action)
     }
 
-    /// What a profile decides is not the effect of a staged policy.
+    /// Adds rules that return for the packets that a profile allows or denies, because no staged policy is the cause of that verdict.
     fn profiles(&mut self, table: &mut Table<'_>, profiles: &[ProfileRef]) {
         for rule in
             profiles.iter().filter_map(ProfileRef::rules).flat_map(|rules| rules.rules(self.direction))
         {
             if matches!(rule.action, Action::Allow | Action::Deny) {
-                self.rules.extend(kernel_rules(table, rule, "decided by a profile", &[Expr::ret()]));
+                self.rules.extend(kernel_rules(table, rule, &"decided by a profile".into(), &[Expr::ret()]));
             }
         }
     }
 
-    /// If all policies of the tier are staged, the end of the tier denies a packet only because of them.
+    /// Adds the end of a tier that denies by default. If all its policies are staged, it denies a packet only because of them, so the
+    /// packet counts for each.
     fn deny_at_the_end(&mut self, table: &Table<'_>, tier: &EndpointTier) {
         let policies = tier.policies(self.direction);
         if policies.iter().all(|policy| policy.is_staged()) {
-            let end = format!("end of tier {}", tier.name);
-            policies.iter().for_each(|policy| self.push(&policy.key, &end, vec![Expr::Counter]));
+            let end = Purpose::EndOfTier(tier.name.clone());
+            policies.iter().for_each(|policy| self.count(&policy.key, &end));
         }
         if !self.is_last {
             self.rules.push(Rule::new("no later tier applies", vec![decided(table)]));
         }
     }
 
-    fn push(&mut self, key: &ResourceKey, what: &str, exprs: Vec<Expr>) {
-        self.rules.push(Rule::new(&self.label(key, what), exprs));
+    /// Adds a rule that counts all remaining packets for a staged policy.
+    fn count(&mut self, key: &ResourceKey, reason: &Purpose) {
+        self.rules.push(Rule::new(self.label(key, reason), vec![Expr::Counter]));
     }
 
-    fn label(&self, key: &ResourceKey, what: &str) -> String {
-        format!("{LABEL} {}: {} {what}", names::staged_label(key), direction(self.direction))
+    /// `rule` is the index of a rule of the policy, or the purpose of a built-in rule.
+    fn label(&self, key: &ResourceKey, rule: &dyn Display) -> RuleLabel {
+        let detail = format!("{} {rule}", words::direction(self.direction));
+        RuleLabel::Staged { policy: names::staged_label(key), detail }
     }
 }
 
 fn item_name((policy, index): RuleOf<'_>) -> String {
-    format!("{} rule {index}", names::object(&policy.key))
+    format!("{} rule {index}", words::object(&policy.key))
 }
 
+/// Marks a packet as decided.
 fn decided(table: &Table<'_>) -> Expr {
     Expr::set_mark(table.structure.settings.marks.pass)
 }

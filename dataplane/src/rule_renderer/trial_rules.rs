@@ -7,17 +7,16 @@
 //!  the rules of the stored policy
 //! ```
 //!
-//! Every base chain begins with such a rule. The members of the set expire, so the kernel returns to the stored policy
+//! Every base chain begins with such a rule, the *switch*. The members of the set expire, so the kernel returns to the stored policy
 //! without any process. Each of the two rulesets clears and reads the packet marks only in its own stages. A packet
 //! that is between two stages at the moment of a switch can meet both, as with every other change of policy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::nft::actual::{Actual, ActualChain};
-use crate::nft::fingerprint::Fingerprint;
+use crate::nft::actual::Actual;
 use crate::nft::{Chain, Element, Elements, Expr, Family, Hook, Rule, Ruleset, Set, SetKind};
 use crate::policy::Settings;
-use crate::rule_renderer::{disarm_rules, names};
+use crate::rule_renderer::{names, released};
 
 /// The set of the address families whose packets meet the trial.
 pub(crate) const SWITCH: &str = "trial";
@@ -38,10 +37,12 @@ pub(crate) fn obstacle(stored: &Settings, trial: &Settings) -> Option<String> {
 
 /// One table with both rulesets. All names in `trial` begin with [`PREFIX`].
 ///
-/// The trial uses the lists of networks that `stored` has too, except for those in `own`.
+/// Lists of networks can be large, so the trial uses the set of `stored` if that has one with the same name. `own` names the
+/// exceptions, of which the trial keeps its own copy.
 pub(crate) fn beside(stored: &Ruleset, trial: &Ruleset, own: &BTreeSet<String>) -> Ruleset {
     let mut both = stored.clone();
     both.sets.insert(SWITCH.to_owned(), Set::timed(SetKind::Families));
+
     let is_common = |name: &str| {
         let stored_name = name.trim_start_matches(PREFIX);
         names::is_network_list(stored_name) && stored.sets.contains_key(stored_name) && !own.contains(name)
@@ -49,12 +50,15 @@ pub(crate) fn beside(stored: &Ruleset, trial: &Ruleset, own: &BTreeSet<String>) 
     both.sets.extend(trial.sets.clone().into_iter().filter(|(name, _)| !is_common(name)));
     both.maps.extend(trial.maps.clone());
     both.unions.extend(trial.unions.clone());
+
     for (name, chain) in &trial.chains {
         let mut rules = chain.rules.to_vec();
         let used = rules.iter_mut().flat_map(Rule::exprs_mut).filter_map(Expr::used_name);
         used.filter(|name| is_common(name)).for_each(|name| name.replace_range(..PREFIX.len(), ""));
         both.chains.insert(name.clone(), Chain::new(rules).with_interim(chain.interim));
     }
+
+    // Each stage that either ruleset has gets a base chain with the switch. The trial's own base chains have become regular chains.
     let hooks = |ruleset: &Ruleset, prefix: &str| -> BTreeMap<String, Hook> {
         let hook =
             |(name, chain): (&String, &Chain)| Some((name.strip_prefix(prefix)?.to_owned(), chain.hook?));
@@ -97,20 +101,16 @@ pub(crate) fn remove(table: &mut Actual) {
     table.sets.retain(|name, _| name != SWITCH && !name.starts_with(PREFIX));
     table.maps.retain(|name, _| !name.starts_with(PREFIX));
     table.chains.retain(|name, chain| {
-        // In a table of the release 2154495, the rule of `disarm_rules` comes first, also in a stage that only the trial has.
-        let place = usize::from(is_at(chain, 0, &disarm_rules::rule()));
-        let has_switch = is_at(chain, place, &switch(name));
+        let place = released::position_of_trial_switch(chain);
+        let has_switch = chain.rules.get(place).is_some_and(|found| found.is(&switch(name)));
         if has_switch {
             chain.rules.remove(place);
         }
+
         // Only the trial has this stage.
         let is_unused = has_switch && chain.rules.len() == place;
         !is_unused && !name.starts_with(PREFIX)
     });
-}
-
-fn is_at(chain: &ActualChain, place: usize, rule: &Rule) -> bool {
-    chain.rules.get(place).and_then(|found| found.fingerprint()) == Some(Fingerprint::of(rule))
 }
 
 #[cfg(test)]
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
     use crate::nft::{Operation, script};
     use crate::rule_renderer::golden_case::{cases, desired, options, without_fingerprint};
-    use crate::rule_renderer::{RenderOptions, render};
+    use crate::rule_renderer::{RenderOptions, disarm_rules, render};
 
     /// The rulesets of two cases of `testdata/` in one table.
     fn rulesets(stored: &str, trial: &str) -> (Ruleset, Ruleset) {
@@ -163,6 +163,16 @@ mod tests {
     fn stage_that_only_the_stored_policy_has_is_empty_in_the_trial() {
         let (_, both) = rulesets("early-policy", "bare-endpoint");
         assert_eq!(both.chains["trial/pre-dnat"], Chain::default());
+    }
+
+    #[test]
+    fn trial_of_release_2154495_is_removed_behind_the_rule_for_disarming() {
+        let (stored, mut both) = rulesets("bare-endpoint", "early-policy");
+        both.chains.get_mut("pre-dnat").unwrap().rules_mut().insert(0, disarm_rules::rule());
+
+        let mut listed = Actual::committed(&both);
+        remove(&mut listed);
+        assert_eq!(listed, Actual::committed(&stored));
     }
 
     #[test]
