@@ -12,13 +12,11 @@
 //! whose NAT `listed_guard` reads. `past_docker` runs beside the loop, and keeps our rules in iptables.
 
 mod audit;
-mod before_sync;
 mod control_loop;
+mod controller;
 mod disarmed;
 mod dns;
-mod drift;
 mod enforcer;
-mod foreign_drops;
 mod full_limits;
 mod kept_bans;
 mod kept_forwarding;
@@ -27,16 +25,13 @@ mod listed_guard;
 mod listing;
 mod live_trace;
 mod local_rules;
-mod missing_modules;
 mod nat;
 mod nat_steps;
 mod past_docker;
 mod quarantine;
-mod save_timer;
 mod staged_counts;
 #[cfg(test)]
 mod tests;
-mod trials;
 
 use std::future::Future;
 use std::io;

@@ -5,7 +5,7 @@ use appliance_resources::nat::Nat;
 
 use crate::nft::{Nft, NftError};
 use crate::reconciler::control_loop::{ControlLoop, Wanted, time_now};
-use crate::reconciler::trials::Trials;
+use crate::reconciler::controller::trials::Trials;
 use crate::rule_renderer::nat::NAT_HOOKS;
 
 impl<N: Nft> ControlLoop<N> {

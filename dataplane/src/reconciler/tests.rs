@@ -19,7 +19,7 @@ use crate::nft::fake::FakeNft;
 use crate::nft::{Event, Generations, Nft, NftError, Operation, Ruleset};
 use crate::policy::Calculator;
 use crate::reconciler::control_loop::{RETRY_MAX, STOP_TIMEOUT};
-use crate::reconciler::save_timer::SAVE_DELAY;
+use crate::reconciler::controller::save_timer::SAVE_DELAY;
 use crate::rule_renderer::golden_case::updates;
 use crate::rule_renderer::render;
 use crate::saved_ruleset::{RulesetWriter, last_revision};

@@ -7,7 +7,7 @@ use appliance_resources::{AnyResource, Kind, ResourceKey, TrialReport, TrialStat
 
 use super::*;
 use crate::nft::Elements;
-use crate::reconciler::trials::CONFIRMED_TIMEOUT;
+use crate::reconciler::controller::trials::CONFIRMED_TIMEOUT;
 use crate::rule_renderer::trial_rules::{PREFIX, SWITCH, all_packets};
 use crate::trial::{Trial, TrialChange};
 

@@ -20,8 +20,8 @@ const PAUSE_FIRST: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 
 /// The chains in the kernel, and those that are wanted.
-pub(super) struct ForeignDrops {
-    pub(super) wanted: watch::Receiver<Watch>,
+pub(crate) struct ForeignDrops {
+    pub(crate) wanted: watch::Receiver<Watch>,
     current: Watch,
     /// The end of the trace that the kernel knows.
     started: Option<Instant>,
@@ -30,7 +30,7 @@ pub(super) struct ForeignDrops {
 }
 
 impl ForeignDrops {
-    pub(super) fn new() -> ForeignDrops {
+    pub(crate) fn new() -> ForeignDrops {
         ForeignDrops {
             wanted: watch::channel(Watch::default()).1,
             current: Watch::default(),
@@ -41,7 +41,7 @@ impl ForeignDrops {
     }
 
     /// Adopts what the observer requests. Returns whether the kernel must change.
-    pub(super) fn update(&mut self) -> bool {
+    pub(crate) fn update(&mut self) -> bool {
         let wanted = self.wanted.borrow();
         let is_changed = *wanted != self.current && self.paused_until <= Instant::now();
         if is_changed {
@@ -51,7 +51,7 @@ impl ForeignDrops {
     }
 
     /// The wanted table with the chains.
-    pub(super) fn beside<'a>(&self, mut ruleset: Cow<'a, Ruleset>) -> Cow<'a, Ruleset> {
+    pub(crate) fn beside<'a>(&self, mut ruleset: Cow<'a, Ruleset>) -> Cow<'a, Ruleset> {
         if !self.current.spans.is_empty() {
             add_rules(ruleset.to_mut(), &self.current);
         }
@@ -59,7 +59,7 @@ impl ForeignDrops {
     }
 
     /// After the kernel has the wanted table: tells it how long to trace.
-    pub(super) async fn after_change<N: Nft>(&mut self, enforcer: &mut Enforcer<N>) -> Result<(), NftError> {
+    pub(crate) async fn after_change<N: Nft>(&mut self, enforcer: &mut Enforcer<N>) -> Result<(), NftError> {
         let Some(end) = self.current.trace_ends else { return Ok(()) };
 
         let remaining = end.saturating_duration_since(Instant::now());
@@ -72,12 +72,12 @@ impl ForeignDrops {
     }
 
     /// Leaves the chains out of the next change. Returns whether there were any.
-    pub(super) fn end(&mut self) -> bool {
+    pub(crate) fn end(&mut self) -> bool {
         !std::mem::take(&mut self.current).spans.is_empty()
     }
 
     /// Leaves the chains out after an error, so that they never keep policy from being enforced. Returns whether there were any.
-    pub(super) fn pause_after(&mut self, error: &NftError) -> bool {
+    pub(crate) fn pause_after(&mut self, error: &NftError) -> bool {
         if !self.end() {
             return false;
         }

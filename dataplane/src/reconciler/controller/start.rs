@@ -19,7 +19,7 @@ use crate::saved_ruleset::{SavedScript, SavedScripts};
 const LOADS_MAX: usize = 3;
 
 impl<N: Nft> ControlLoop<N> {
-    pub(super) fn into_listing(self) -> Option<Listing> {
+    pub(crate) fn into_listing(self) -> Option<Listing> {
         let is_intact = self.compared_with_disk && !self.drift.is_pending() && self.recheck_at.is_none();
         let (generation, table) = self.enforcer.into_listing()?;
 
@@ -27,7 +27,7 @@ impl<N: Nft> ControlLoop<N> {
     }
 
     /// Loads the saved ruleset if another process has changed the table.
-    pub(super) async fn keep_last_ruleset(&mut self) {
+    pub(crate) async fn keep_last_ruleset(&mut self) {
         if self.writer.is_none() {
             return;
         }

@@ -19,11 +19,11 @@ const REPEATED_WITHIN: Duration = Duration::from_secs(10);
 /// Each repeated change adds this to the pause.
 const PAUSE_STEP: Duration = Duration::from_millis(50);
 /// The longest pause. Changes must be undone within a second.
-pub(super) const PAUSE_MAX: Duration = Duration::from_millis(500);
+pub(crate) const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// Changes by other processes that are not undone yet. Displays them for the report.
 #[derive(Default)]
-pub(super) struct Drift {
+pub(crate) struct Drift {
     differences: Vec<String>,
     /// The number of further differences.
     unnamed: usize,
@@ -34,7 +34,7 @@ pub(super) struct Drift {
 
 impl Drift {
     /// How long to wait after a change before the table is listed.
-    pub(super) fn pause(&mut self) -> Duration {
+    pub(crate) fn pause(&mut self) -> Duration {
         let now = Instant::now();
         let is_repeated = self.last_change.is_some_and(|last| now.duration_since(last) < REPEATED_WITHIN);
         self.repeated = if is_repeated { self.repeated.saturating_add(1) } else { 0 };
@@ -43,7 +43,7 @@ impl Drift {
     }
 
     /// Adds a process that has changed the table. The next listing shows how.
-    pub(super) fn add_process(&mut self, changed_by: ChangedBy) {
+    pub(crate) fn add_process(&mut self, changed_by: ChangedBy) {
         if let ChangedBy::Process(process) = changed_by
             && self.processes.len() < PROCESSES_MAX
         {
@@ -52,7 +52,7 @@ impl Drift {
     }
 
     /// Adds the differences of a listing. If there are none at all, the known processes changed nothing.
-    pub(super) fn add(&mut self, found: Vec<Difference>) {
+    pub(crate) fn add(&mut self, found: Vec<Difference>) {
         for Difference(difference) in found {
             if self.differences.contains(&difference) {
                 continue;
@@ -69,12 +69,12 @@ impl Drift {
     }
 
     /// Whether there are differences to undo.
-    pub(super) fn is_pending(&self) -> bool {
+    pub(crate) fn is_pending(&self) -> bool {
         !self.differences.is_empty()
     }
 
     /// Removes all differences after they were undone, and returns their description.
-    pub(super) fn take_repaired(&mut self) -> Option<String> {
+    pub(crate) fn take_repaired(&mut self) -> Option<String> {
         let description = self.is_pending().then(|| self.to_string());
         (self.differences, self.unnamed, self.processes) = (Vec::new(), 0, Vec::new());
         description

@@ -22,7 +22,7 @@ const LOGS_NOTHING: &str = "nothing is logged";
 
 impl<N: Nft> ControlLoop<N> {
     /// Runs each second, because no event announces a module.
-    pub(super) async fn check_modules(&mut self) {
+    pub(crate) async fn check_modules(&mut self) {
         if self.enforcer.finds_new_feature().await {
             info!("the kernel now has a module that was missing");
             self.render_with_new_options().await;
@@ -31,7 +31,7 @@ impl<N: Nft> ControlLoop<N> {
     }
 
     /// Notes the rules with stand-ins for the next report. A trial names one that it has added.
-    pub(super) fn note_missing_modules(&mut self) {
+    pub(crate) fn note_missing_modules(&mut self) {
         let Some(wanted) = &self.wanted else { return };
         let missing = self.enforcer.missing_features();
 

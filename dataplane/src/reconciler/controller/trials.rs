@@ -31,13 +31,13 @@ use crate::test_clock;
 use crate::trial::{Trial, TrialChange};
 
 /// How long a confirmed trial stays in force at least, until the kernel has the new stored policy.
-pub(super) const CONFIRMED_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const CONFIRMED_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Two clocks cannot be read at the same moment, so a shorter difference between them is no suspend.
 const SUSPEND_MIN: Duration = Duration::from_secs(1);
 
 /// The running trial, and the report about the last one.
-pub(super) struct Trials {
+pub(crate) struct Trials {
     /// A trial that has arrived, but has not begun.
     waiting: Option<Trial>,
     running: Option<RunningTrial>,
@@ -47,7 +47,7 @@ pub(super) struct Trials {
     /// Whether a trial began or ended since the last [`Trials::flush`].
     changed: bool,
     /// How long the host was suspended since its start.
-    pub(super) suspended: fn() -> Duration,
+    pub(crate) suspended: fn() -> Duration,
 }
 
 struct RunningTrial {
@@ -102,7 +102,7 @@ impl Default for Trials {
 
 impl Trials {
     /// Passes on a change of the store. The objects of the trial stay as they are in the trial.
-    pub(super) fn on_update(&mut self, update: &Update) {
+    pub(crate) fn on_update(&mut self, update: &Update) {
         let Some(running) = &mut self.running else { return };
         let is_overridden = match update {
             Update::Set(resource) => running.keys.contains(&resource.key()),
@@ -117,13 +117,13 @@ impl Trials {
         }
     }
 
-    pub(super) fn on_in_sync(&mut self) {
+    pub(crate) fn on_in_sync(&mut self) {
         if let Some(running) = &mut self.running {
             running.calculator.on_in_sync();
         }
     }
 
-    pub(super) fn on_interfaces(&mut self, interfaces: &Interfaces) {
+    pub(crate) fn on_interfaces(&mut self, interfaces: &Interfaces) {
         if let Some(running) = &mut self.running {
             running.calculator.keep_bindings();
             running.calculator.on_interfaces(interfaces);
@@ -131,7 +131,7 @@ impl Trials {
     }
 
     /// Stores the start or the end of a trial. The next [`Trials::flush`] has the effect.
-    pub(super) fn on_change(&mut self, change: TrialChange) {
+    pub(crate) fn on_change(&mut self, change: TrialChange) {
         match change {
             TrialChange::Started(trial) => self.waiting = Some(*trial),
             TrialChange::Confirmed { name } => self.on_decision(name, TrialState::Confirmed),
@@ -164,7 +164,7 @@ impl Trials {
     }
 
     /// Begins the trial that has arrived. `stored` has the stored policy; `None` if it is not known yet.
-    pub(super) fn start(&mut self, stored: Option<&Calculator>) {
+    pub(crate) fn start(&mut self, stored: Option<&Calculator>) {
         // First, the kernel must have the stored policy with the objects of the trial before.
         let is_free = self.running.as_ref().is_none_or(|running| running.phase != Phase::Confirmed);
         let Some(trial) = self.waiting.take_if(|_| is_free) else { return };
@@ -194,7 +194,7 @@ impl Trials {
     }
 
     /// Ends the trial because the kernel or this node cannot enforce it.
-    pub(super) fn refuse(&mut self, reason: &str) {
+    pub(crate) fn refuse(&mut self, reason: &str) {
         warn!("the trial cannot be enforced: {reason}");
         if !self.finish_confirmed() {
             self.end(TrialState::Refused, reason);
@@ -202,12 +202,12 @@ impl Trials {
     }
 
     /// When [`Trials::check_time`] must be called at the latest.
-    pub(super) fn ends_at(&self) -> Option<Instant> {
+    pub(crate) fn ends_at(&self) -> Option<Instant> {
         self.running.as_ref().map(|running| Instant::now() + self.remaining(running.ends))
     }
 
     /// Ends the trial if its time is over.
-    pub(super) fn check_time(&mut self) {
+    pub(crate) fn check_time(&mut self) {
         let Some(running) = &self.running else { return };
         if !self.remaining(running.ends).is_zero() {
             return;
@@ -224,7 +224,7 @@ impl Trials {
 
     /// Calculates the rules of the trial after a change. `stored` is the stored policy. Returns whether the kernel must
     /// change.
-    pub(super) fn flush(&mut self, stored: &Desired, stored_changed: bool, options: &RenderOptions) -> bool {
+    pub(crate) fn flush(&mut self, stored: &Desired, stored_changed: bool, options: &RenderOptions) -> bool {
         let mut changed = std::mem::take(&mut self.changed);
         let Some(running) = &mut self.running else { return changed };
         if let Some(desired) = running.calculator.flush() {
@@ -246,7 +246,7 @@ impl Trials {
     }
 
     /// Renders the trial again after a change of `options`.
-    pub(super) fn render_again(&mut self, options: &RenderOptions) {
+    pub(crate) fn render_again(&mut self, options: &RenderOptions) {
         if let Some(running) = &mut self.running
             && let (Some(rendered), Some(desired)) = (&mut running.rendered, running.calculator.last())
         {
@@ -255,7 +255,7 @@ impl Trials {
     }
 
     /// The wanted table: the stored policy, and the trial beside it.
-    pub(super) fn beside<'a>(&mut self, stored: &'a Ruleset) -> Cow<'a, Ruleset> {
+    pub(crate) fn beside<'a>(&mut self, stored: &'a Ruleset) -> Cow<'a, Ruleset> {
         let Some(RunningTrial { rendered: Some((_, trial)), own_lists, .. }) = &mut self.running else {
             return Cow::Borrowed(stored);
         };
@@ -265,19 +265,19 @@ impl Trials {
     }
 
     /// The policy with the trial, and the objects that the trial changes.
-    pub(super) fn rendered(&self) -> Option<(&Arc<Structure>, &BTreeSet<ResourceKey>)> {
+    pub(crate) fn rendered(&self) -> Option<(&Arc<Structure>, &BTreeSet<ResourceKey>)> {
         let running = self.running.as_ref()?;
         Some((&running.rendered.as_ref()?.0, &running.keys))
     }
 
     /// The calculator with the objects of the trial, and its rules.
-    pub(super) fn policy(&self) -> Option<(&Calculator, &Ruleset)> {
+    pub(crate) fn policy(&self) -> Option<(&Calculator, &Ruleset)> {
         let running = self.running.as_ref()?;
         Some((&running.calculator, &running.rendered.as_ref()?.1))
     }
 
     /// Adds what the kernel cannot enforce to the report about a trial in force, unless that has a reason already.
-    pub(super) fn note_problem(&mut self, problem: Option<String>) {
+    pub(crate) fn note_problem(&mut self, problem: Option<String>) {
         if let (Some(report), Some(problem)) = (&mut self.report, problem)
             && report.state == TrialState::InForce
             && report.reason.is_empty()
@@ -287,18 +287,18 @@ impl Trials {
     }
 
     /// Whether the kernel should have rules of a trial.
-    pub(super) fn has_rules(&self) -> bool {
+    pub(crate) fn has_rules(&self) -> bool {
         self.running.as_ref().is_some_and(|running| running.rendered.is_some())
     }
 
     /// Whether the kernel never had the rules of this trial.
-    pub(super) fn is_starting(&self) -> bool {
+    pub(crate) fn is_starting(&self) -> bool {
         self.running.as_ref().is_some_and(|running| running.phase == Phase::Starting)
     }
 
     /// Before the kernel changes: returns it to the stored policy if the trial has ended, or keeps a confirmed trial in
     /// force until the change is done. If this fails, the kernel returns by itself.
-    pub(super) async fn before_change<N: Nft>(&mut self, enforcer: &mut Enforcer<N>) {
+    pub(crate) async fn before_change<N: Nft>(&mut self, enforcer: &mut Enforcer<N>) {
         let timeout = match &self.running {
             Some(running) if running.phase == Phase::InForce => return,
             Some(running) if running.phase == Phase::Confirmed => {
@@ -322,7 +322,7 @@ impl Trials {
     }
 
     /// After the kernel has the wanted table: begins the trial, or continues it if another process has deleted the table.
-    pub(super) async fn after_change<N: Nft>(&mut self, enforcer: &mut Enforcer<N>) -> Result<(), NftError> {
+    pub(crate) async fn after_change<N: Nft>(&mut self, enforcer: &mut Enforcer<N>) -> Result<(), NftError> {
         let Some(running) = &self.running else {
             self.is_filled = false;
             return Ok(());
@@ -354,7 +354,7 @@ impl Trials {
     }
 
     /// Ends a confirmed trial after the kernel has the new stored policy. Returns whether there was one.
-    pub(super) fn finish_confirmed(&mut self) -> bool {
+    pub(crate) fn finish_confirmed(&mut self) -> bool {
         let is_confirmed = self.running.as_ref().is_some_and(|running| running.phase == Phase::Confirmed);
         if is_confirmed {
             self.end(TrialState::Confirmed, "");
@@ -363,7 +363,7 @@ impl Trials {
     }
 
     /// The report about the last trial; `None` while the kernel may still enforce a trial that has ended.
-    pub(super) fn report(&self) -> Option<&TrialReport> {
+    pub(crate) fn report(&self) -> Option<&TrialReport> {
         self.report.as_ref().filter(|_| self.running.is_some() || !self.is_filled)
     }
 
