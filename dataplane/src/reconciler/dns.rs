@@ -28,6 +28,7 @@ use crate::nft::ruleset::DNS_QUEUE;
 use crate::nft::{Element, Family, Nft, Ruleset};
 use crate::policy::Structure;
 use crate::policy::desired::Domains;
+use crate::reconciler::controller::messages::Event;
 use crate::reconciler::enforcer::Enforcer;
 use crate::rule_renderer::names;
 use crate::saved_ruleset::DnsNotes;
@@ -58,7 +59,7 @@ pub(super) struct Dns {
     /// Whether the kernel can copy packets, and the node records traffic.
     can_copy: bool,
     needs: Needs,
-    pub(super) follower: Follower,
+    follower: Follower,
     /// `None` while nothing needs it. The error says why it has not started.
     learner: Option<Result<Learner, String>>,
     /// When the learner or its chains were last tried.
@@ -144,7 +145,7 @@ impl Dns {
     }
 
     /// Starts and stops what the stored policy and the trial need.
-    pub(super) async fn prepare(&mut self, stored: &Structure, trial: Option<&Structure>) {
+    pub(super) async fn prepare(&mut self, stored: &Arc<Structure>, trial: Option<&Arc<Structure>>) {
         let mut needs = Needs::default();
         [stored].into_iter().chain(trial).for_each(|structure| needs.add(structure));
         if needs != self.needs {
@@ -265,6 +266,18 @@ impl Dns {
 
     pub(super) fn is_changed(&self) -> bool {
         self.is_changed
+    }
+
+    /// What has happened that the kernel must get.
+    pub(super) fn take_event(&mut self) -> Option<Event> {
+        if std::mem::take(&mut self.follower.is_changed) {
+            return Some(Event::AddressesChanged);
+        }
+        self.is_changed.then_some(Event::LearnerChanged)
+    }
+
+    pub(super) fn follower(&mut self) -> &mut Follower {
+        &mut self.follower
     }
 
     pub(super) fn notes(&self) -> DnsNotes {

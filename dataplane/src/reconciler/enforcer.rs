@@ -11,17 +11,15 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::debug;
 
-use crate::nft::actual::{Actual, ActualRule, ActualSet, Difference};
+use crate::nft::actual::{Actual, ActualSet, Difference};
 use crate::nft::commits::{CommitKind, Commits};
 use crate::nft::netlink::events::Event;
 use crate::nft::plan::{LoadMode, plan};
-use crate::nft::summary::TableSummary;
-use crate::nft::{
-    Elements, Feature, Nft, NftError, Operation, Rule, Ruleset, SetKind, Transaction, stand_ins,
-};
+use crate::nft::{Feature, Nft, NftError, Operation, Rule, Ruleset, SetKind, Transaction, stand_ins};
+use crate::reconciler::controller::drift::ChangedBy;
+use crate::reconciler::table_cache::{TableCache, forget_other_rules};
 use crate::rule_renderer::disarm_rules::DISARMED;
-use crate::rule_renderer::{samples, trial_rules};
-use crate::{foreign_drops, live_trace};
+use crate::rule_renderer::trial_rules;
 
 /// Attempts to change the table while other processes change it too.
 const ATTEMPTS_MAX: usize = 3;
@@ -29,18 +27,21 @@ const ATTEMPTS_MAX: usize = 3;
 const PROCESSES_MAX: usize = 3;
 /// How often a missing module is tried again. Each attempt starts nft, and the kernel starts modprobe.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+/// The kernel takes a timeout of zero for none.
+const TIMEOUT_MIN: Duration = Duration::from_millis(10);
 
-/// The table in the kernel, as far as it is known.
-enum TableCache {
-    /// The next step lists the table.
-    Empty,
-    Valid(Box<Actual>),
-    /// Another process may have changed the table. The next step lists it and compares it with the cache.
-    Stale(Box<Actual>),
+/// What the loop that runs while the store opens has found in the kernel. It saves the next loop a second listing, which takes
+/// seconds for large sets.
+#[derive(Clone, Debug)]
+pub struct Listing {
+    generation: u32,
+    table: Box<Actual>,
+    /// Whether the table was compared with the saved ruleset, and needs no repair.
+    is_intact: bool,
 }
 
 /// The table in one kernel.
-pub(crate) struct Enforcer<N> {
+pub(super) struct Enforcer<N> {
     nft: N,
     cache: TableCache,
     /// The generation of the kernel at the last listing.
@@ -55,10 +56,12 @@ pub(crate) struct Enforcer<N> {
     /// The features that the last wanted table needs and the kernel lacks.
     missing: Vec<Feature>,
     probed_at: Instant,
+    /// The end with which [`Enforcer::fill_until`] has filled each set.
+    filled_until: BTreeMap<String, Instant>,
 }
 
 impl<N: Nft> Enforcer<N> {
-    pub(crate) fn new(nft: N) -> Enforcer<N> {
+    pub(super) fn new(nft: N) -> Enforcer<N> {
         Enforcer {
             nft,
             cache: TableCache::Empty,
@@ -69,11 +72,12 @@ impl<N: Nft> Enforcer<N> {
             has_new_learned_sets: false,
             missing: Vec::new(),
             probed_at: Instant::now(),
+            filled_until: BTreeMap::new(),
         }
     }
 
     /// Changes the table to `wanted`. After an error, packets still meet the old or the new policy.
-    pub(crate) async fn enforce(&mut self, wanted: &Ruleset, mode: LoadMode) -> Result<(), NftError> {
+    pub(super) async fn enforce(&mut self, wanted: &Ruleset, mode: LoadMode) -> Result<(), NftError> {
         self.missing.retain(|feature| stand_ins::ruleset_needs(wanted, *feature));
         loop {
             let result = self.change_to(&self.loadable(wanted), mode).await;
@@ -84,17 +88,17 @@ impl<N: Nft> Enforcer<N> {
     }
 
     /// The table that the kernel gets for `wanted`.
-    pub(crate) fn loadable<'a>(&self, wanted: &'a Ruleset) -> Cow<'a, Ruleset> {
+    pub(super) fn loadable<'a>(&self, wanted: &'a Ruleset) -> Cow<'a, Ruleset> {
         stand_ins::ruleset(wanted, &self.missing)
     }
 
     /// The features for which the table has stand-ins.
-    pub(crate) fn missing_features(&self) -> &[Feature] {
+    pub(super) fn missing_features(&self) -> &[Feature] {
         &self.missing
     }
 
     /// Whether the kernel has got one of those features. The next `enforce` uses it.
-    pub(crate) async fn finds_new_feature(&mut self) -> bool {
+    pub(super) async fn finds_new_feature(&mut self) -> bool {
         if self.missing.is_empty() || self.probed_at.elapsed() < PROBE_INTERVAL {
             return false;
         }
@@ -134,7 +138,7 @@ impl<N: Nft> Enforcer<N> {
                 }
                 Err(error @ NftError::Stale(_)) => {
                     debug!("listing the table again: {error}");
-                    self.mark_stale();
+                    self.cache.mark_stale();
                     last_error = error;
                 }
                 Err(error @ NftError::Interrupted(_)) => {
@@ -150,7 +154,7 @@ impl<N: Nft> Enforcer<N> {
     }
 
     /// Adds these sets and chains to the table, or replaces the rules of the chains. The rest of the table stays.
-    pub(crate) async fn add(&mut self, part: &Ruleset) -> Result<(), NftError> {
+    pub(super) async fn add(&mut self, part: &Ruleset) -> Result<(), NftError> {
         let mut operations = Transaction::new();
         for (name, set) in part.sets.iter().filter(|(name, _)| !self.has_set(name)) {
             operations.push(Operation::AddSet { name: name.clone(), set: set.clone() });
@@ -163,61 +167,67 @@ impl<N: Nft> Enforcer<N> {
             let add = |rule: &Rule| Operation::AddRule { chain: name.clone(), rule: rule.clone() };
             operations.extend(chain.rules.iter().map(add));
         }
-        self.run(vec![operations]).await.inspect_err(|_| self.mark_stale())
+        self.run(vec![operations]).await.inspect_err(|_| self.cache.mark_stale())
     }
 
     /// The table in the kernel, unless it must be listed again.
-    pub(crate) fn known_table(&self) -> Option<&Actual> {
+    pub(super) fn known_table(&self) -> Option<&Actual> {
         let TableCache::Valid(actual) = &self.cache else { return None };
         Some(actual)
     }
 
     /// Whether the table is known to have this set.
-    pub(crate) fn has_set(&self, name: &str) -> bool {
+    pub(super) fn has_set(&self, name: &str) -> bool {
         matches!(&self.cache, TableCache::Valid(actual) if actual.sets.contains_key(name))
     }
 
     /// Whether sets of learned addresses were created since the last call, so that they are empty.
-    pub(crate) fn take_new_learned_sets(&mut self) -> bool {
+    pub(super) fn take_new_learned_sets(&mut self) -> bool {
         std::mem::take(&mut self.has_new_learned_sets)
     }
 
-    /// Replaces the members of a timed set. The kernel removes them after `timeout`.
-    pub(crate) async fn fill(
-        &mut self,
-        set: &str,
-        kind: SetKind,
-        members: Elements,
-        timeout: Duration,
-    ) -> Result<(), NftError> {
-        let fill = Operation::FillTimedSet { name: set.to_owned(), kind, members, timeout };
+    /// Lets a timed set match all packets until the kernel empties it after `timeout`. Zero empties it at once.
+    pub(super) async fn fill(&mut self, set: &str, timeout: Duration) -> Result<(), NftError> {
+        let members = if timeout.is_zero() { Default::default() } else { trial_rules::all_packets() };
+        let fill =
+            Operation::FillTimedSet { name: set.to_owned(), kind: SetKind::Families, members, timeout };
+
         let filled = self.run(vec![vec![fill]]).await;
         match &filled {
-            Err(NftError::Stale(_)) => self.mark_stale(),
+            Err(NftError::Stale(_)) => self.cache.mark_stale(),
             Err(NftError::Interrupted(_)) => self.cache = TableCache::Empty,
             _ => {}
         }
         filled
     }
 
+    /// Fills a timed set if it is new, or if its end has changed.
+    pub(super) async fn fill_until(&mut self, set: &str, end: Instant) -> Result<(), NftError> {
+        if !self.was_filled(set) || self.filled_until.get(set) != Some(&end) {
+            self.fill(set, end.saturating_duration_since(Instant::now()).max(TIMEOUT_MIN)).await?;
+            self.filled_until.insert(set.to_owned(), end);
+        }
+        Ok(())
+    }
+
     /// Whether a timed set was filled since it was created. Its members may have expired.
-    pub(crate) fn was_filled(&self, set: &str) -> bool {
+    pub(super) fn was_filled(&self, set: &str) -> bool {
         let TableCache::Valid(actual) = &self.cache else { return false };
         matches!(actual.sets.get(set), Some(ActualSet::Known(set)) if !set.elements.is_empty())
     }
 
     /// How long the kernel still accepts all packets; `None` if it enforces the policy.
-    pub(crate) fn disarmed_for(&mut self) -> Result<Option<Duration>, NftError> {
+    pub(super) fn disarmed_for(&mut self) -> Result<Option<Duration>, NftError> {
         self.nft.expires_in(DISARMED)
     }
 
     /// Whether a small timed set has members in the kernel.
-    pub(crate) fn has_members(&mut self, set: &str) -> Result<bool, NftError> {
+    pub(super) fn has_members(&mut self, set: &str) -> Result<bool, NftError> {
         Ok(self.nft.expires_in(set)?.is_some())
     }
 
     /// Replaces the table by a saved script.
-    pub(crate) async fn load(&mut self, script: String) -> Result<(), NftError> {
+    pub(super) async fn load(&mut self, script: String) -> Result<(), NftError> {
         self.cache = TableCache::Empty;
         self.has_new_learned_sets = true;
         let committed = self.nft.load(script).await?;
@@ -227,45 +237,28 @@ impl<N: Nft> Enforcer<N> {
     }
 
     /// The table as nft's text, with counters.
-    pub(crate) async fn text(&mut self) -> Result<Option<String>, NftError> {
+    pub(super) async fn text(&mut self) -> Result<Option<String>, NftError> {
         self.nft.text().await
     }
 
     /// Whether the last listing found no table.
-    pub(crate) fn is_table_missing(&self) -> bool {
+    pub(super) fn is_table_missing(&self) -> bool {
         matches!(&self.cache, TableCache::Valid(actual) if !actual.table)
     }
 
-    /// A summary of the stored policy in the last listing, to compare it with a saved script.
-    pub(crate) fn summary(&self) -> Option<TableSummary> {
-        let TableCache::Valid(actual) = &self.cache else { return None };
-        let mut stored = Actual::clone(actual);
-        // The last process may have ended during a trial or a live trace, which end by themselves.
-        trial_rules::remove(&mut stored);
-        live_trace::rules::remove(&mut stored);
-        foreign_drops::rules::remove(&mut stored);
-        stored
-            .chains
-            .iter_mut()
-            .filter(|(name, _)| samples::logs(name))
-            .for_each(|(_, chain)| chain.rules.clear());
-        Some(TableSummary::of_actual(&stored).without_dns())
-    }
-
     /// A hash of each chain in the kernel.
-    pub(crate) fn digests(&self) -> BTreeMap<String, u64> {
-        let TableCache::Valid(actual) = &self.cache else { return BTreeMap::new() };
-        actual.digests()
+    pub(super) fn digests(&self) -> BTreeMap<String, u64> {
+        self.known_table().map(Actual::digests).unwrap_or_default()
     }
 
     /// The first change writes the chains again that differ from these, whatever their comments say. That proves no change by another
     /// process: after a boot, another nft or kernel can encode the same rule differently.
-    pub(crate) fn expect_digests(&mut self, saved: BTreeMap<String, u64>) {
+    pub(super) fn expect_digests(&mut self, saved: BTreeMap<String, u64>) {
         self.saved_digests = saved;
     }
 
     /// Checks whether the kernel would accept `wanted`.
-    pub(crate) async fn check(&mut self, wanted: &Ruleset) -> Result<(), NftError> {
+    pub(super) async fn check(&mut self, wanted: &Ruleset) -> Result<(), NftError> {
         loop {
             let loadable = self.loadable(wanted);
             let result = match plan(self.cached_table().await?, &loadable, LoadMode::Direct).concat() {
@@ -279,51 +272,35 @@ impl<N: Nft> Enforcer<N> {
     }
 
     /// Lists the table and returns the changes by other processes. `enforce` undoes them.
-    pub(crate) async fn audit(&mut self) -> Result<Vec<Difference>, NftError> {
-        let (generation, was_dormant, listed) = match self.list().await {
-            Ok(listed) => listed,
-            Err(error) => {
-                self.mark_stale();
-                return Err(error);
-            }
-        };
+    pub(super) async fn audit(&mut self) -> Result<Vec<Difference>, NftError> {
+        let (generation, was_dormant, listed) = self.list().await.inspect_err(|_| self.cache.mark_stale())?;
+
         self.listed_at = generation;
         if let Some(generation) = generation {
             self.commits.set_known(generation);
         }
-        match std::mem::replace(&mut self.cache, TableCache::Empty) {
-            TableCache::Empty => {
-                self.cache = TableCache::Valid(Box::new(listed));
-                Ok(Vec::new())
-            }
-            TableCache::Valid(mut cached) | TableCache::Stale(mut cached) => {
-                let differences = cached.differences(&listed);
-                if !differences.is_empty() {
-                    cached.adopt(listed);
-                }
-                self.cache = TableCache::Valid(cached);
-                let dormant = was_dormant.then(|| Difference("the table was set dormant".to_owned()));
-                Ok(dormant.into_iter().chain(differences).collect())
-            }
-        }
+        Ok(self.cache.adopt(listed, was_dormant))
     }
 
     /// The generation of the last listing, and the cached table. They belong together as long as the kernel has that generation.
-    pub(crate) fn into_listing(self) -> Option<(u32, Box<Actual>)> {
-        let TableCache::Valid(actual) = self.cache else { return None };
-        Some((self.listed_at?, actual))
+    pub(super) fn into_listing(self, is_intact: bool) -> Option<Listing> {
+        let TableCache::Valid(table) = self.cache else { return None };
+        Some(Listing { generation: self.listed_at?, table, is_intact })
     }
 
-    /// Fills the cache with the listing of another enforcer. Returns false if any table has changed since that listing.
-    pub(crate) fn adopt_listing(&mut self, generation: u32, table: Box<Actual>) -> bool {
+    /// Fills the cache with the listing of another enforcer, and returns whether it is intact. `None` if any table has changed since.
+    pub(super) fn adopt_listing(
+        &mut self,
+        Listing { generation, table, is_intact }: Listing,
+    ) -> Option<bool> {
         if self.generation() != Some(generation) {
-            return false;
+            return None;
         }
 
         self.listed_at = Some(generation);
         self.commits.set_known(generation);
         self.cache = TableCache::Valid(table);
-        true
+        Some(is_intact)
     }
 
     /// Lists the table. A dormant table filters nothing, so it is activated first.
@@ -337,29 +314,23 @@ impl<N: Nft> Enforcer<N> {
     }
 
     /// Returns the changes by other processes that `enforce` found since the last call.
-    pub(crate) fn take_found_drift(&mut self) -> Vec<Difference> {
+    pub(super) fn take_found_drift(&mut self) -> Vec<Difference> {
         std::mem::take(&mut self.found_drift)
     }
 
-    fn mark_stale(&mut self) {
-        self.cache = match std::mem::replace(&mut self.cache, TableCache::Empty) {
-            TableCache::Valid(cached) | TableCache::Stale(cached) => TableCache::Stale(cached),
-            TableCache::Empty => TableCache::Empty,
-        };
-    }
-
     /// Waits for commits of any process. Cancel-safe.
-    pub(crate) async fn events(&mut self) -> Vec<Event> {
+    pub(super) async fn events(&mut self) -> Vec<Event> {
         self.nft.events().await
     }
 
-    /// Returns the events that have arrived, without waiting.
-    pub(crate) fn drain(&mut self) -> Vec<Event> {
-        self.nft.drain()
+    /// Like [`Enforcer::foreign_change`], for the events that have arrived.
+    pub(super) fn drain_foreign_change(&mut self) -> Option<ChangedBy> {
+        let events = self.nft.drain();
+        self.foreign_change(&events)
     }
 
     /// The other processes that changed the table, if the events show any.
-    pub(crate) fn foreign_change(&mut self, events: &[Event]) -> Option<ChangedBy> {
+    pub(super) fn foreign_change(&mut self, events: &[Event]) -> Option<ChangedBy> {
         let (mut events_lost, mut processes) = (false, Vec::new());
         for event in events {
             match event {
@@ -380,14 +351,13 @@ impl<N: Nft> Enforcer<N> {
     }
 
     /// The number of the last commit to any table, if it can be read.
-    pub(crate) fn generation(&mut self) -> Option<u32> {
+    pub(super) fn generation(&mut self) -> Option<u32> {
         self.nft.generation().ok().flatten()
     }
 
     /// Compares the generation with the announced commits, in case an announcement was lost.
-    pub(crate) fn check_generation(&mut self, generation: u32) -> Option<ChangedBy> {
-        let events = self.nft.drain();
-        let changed_by = self.foreign_change(&events);
+    pub(super) fn check_generation(&mut self, generation: u32) -> Option<ChangedBy> {
+        let changed_by = self.drain_foreign_change();
         if changed_by.is_some() || self.commits.is_known(generation) {
             return changed_by;
         }
@@ -439,30 +409,4 @@ impl<N: Nft> Enforcer<N> {
 fn with_separate_hold(mut transaction: Transaction) -> impl Iterator<Item = Transaction> {
     let hold: Transaction = transaction.extract_if(.., |operation| operation.adds_hold()).collect();
     [transaction, hold].into_iter().filter(|operations| !operations.is_empty())
-}
-
-/// Marks the rules of the chains with another hash than the saved one as unknown, and returns the differences.
-fn forget_other_rules(actual: &mut Actual, saved: &BTreeMap<String, u64>) -> Vec<Difference> {
-    let mut found = Vec::new();
-    if saved.is_empty() {
-        return found;
-    }
-    for (name, digest) in actual.digests() {
-        if let Some(chain) =
-            actual.chains.get_mut(&name).filter(|_| saved.get(&name).is_some_and(|saved| *saved != digest))
-        {
-            chain.rules.fill(ActualRule::Unknown);
-            found.push(Difference(format!("chain {name} was changed while the node was stopped")));
-        }
-    }
-    found
-}
-
-/// Who changed the table.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum ChangedBy {
-    /// One or more processes, and what they did.
-    Process(String),
-    /// The announcement was lost.
-    Unknown,
 }

@@ -2,23 +2,18 @@
 
 use appliance_resources::blocks::ban::Ban;
 
-use crate::nft::actual::{Actual, ActualSet};
+use crate::nft::actual::{Actual, ActualSet, Difference};
 use crate::nft::{Element, Nft, NftError};
 use crate::policy::blocks::end_in_name;
-use crate::reconciler::control_loop::ControlLoop;
+use crate::reconciler::enforcer::Enforcer;
 use crate::rule_renderer::names::BLOCKED;
 use crate::rule_renderer::timers;
 
-impl<N: Nft> ControlLoop<N> {
-    /// The timed blocks in the table. This must run before the first change of the kernel.
-    pub(super) async fn bans_in_kernel(&mut self) -> Result<Vec<Ban>, NftError> {
-        if self.enforcer.known_table().is_none() {
-            let found = self.enforcer.audit().await?;
-            self.drift.add(found);
-        }
+/// The drift that a listing has shown, and the timed blocks in the table. This must run before the first change of the kernel.
+pub(super) async fn read(enforcer: &mut Enforcer<impl Nft>) -> Result<(Vec<Difference>, Vec<Ban>), NftError> {
+    let found = if enforcer.known_table().is_none() { enforcer.audit().await? } else { Vec::new() };
 
-        Ok(self.enforcer.known_table().map(timed_bans).unwrap_or_default())
-    }
+    Ok((found, enforcer.known_table().map(timed_bans).unwrap_or_default()))
 }
 
 /// The sets of a trial have a prefix, and local blocks have a timer. Neither come from the stored policy, so they are left out.

@@ -2,21 +2,20 @@
 //!
 //! Its chains are added to the wanted table on the way to the kernel. So they are no drift, and they are never saved.
 
-use std::borrow::Cow;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use appliance_resources::ResourceKey;
-use appliance_resources::packet::live_trace::{Command, DURATION_MAX, FLOWS_MAX, Flow, Recording, Reply};
+use appliance_resources::packet::live_trace::{Command, DURATION_MAX, FLOWS_MAX, Recording, Reply};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::live_trace::rules::SWITCH;
-use crate::live_trace::{Enforced, Recorder, add_rules};
-use crate::nft::{Nft, NftError, Ruleset, SetKind};
+use crate::live_trace::{Enforced, Recorder};
+use crate::nft::{Nft, NftError};
 use crate::policy::Structure;
+use crate::reconciler::controller::messages::Event;
+use crate::reconciler::controller::trials::Trials;
 use crate::reconciler::enforcer::Enforcer;
 use crate::rule_renderer::trial_rules;
 
@@ -27,13 +26,10 @@ const UNREAD_MAX: Duration = Duration::from_secs(30);
 #[derive(Default)]
 pub(super) struct LiveTrace {
     running: Option<Running>,
-    /// Whether the kernel must change because a trace has begun or ended.
-    changed: bool,
 }
 
 struct Running {
     id: u64,
-    flows: Vec<Flow>,
     ends: Instant,
     last_read: Instant,
     /// Receives the reply to the start when the kernel has the rules.
@@ -52,21 +48,23 @@ impl LiveTrace {
         command: Command,
         reply: &mpsc::Sender<Reply>,
         table: Option<&str>,
-    ) {
+    ) -> Option<Event> {
+        let mut event = None;
         let result = match (command, &mut self.running) {
-            (Command::Start { flows, duration }, None) => match Running::new(id, flows, duration, table) {
-                Ok(running) => {
-                    self.running = Some(Running { starting: Some(reply.clone()), ..running });
-                    self.changed = true;
-                    return;
+            (Command::Start { flows, duration }, None) => {
+                match Running::new(id, flows.len(), duration, table) {
+                    Ok(running) => {
+                        self.running = Some(Running { starting: Some(reply.clone()), ..running });
+                        return Some(Event::LiveTrace(Some(flows)));
+                    }
+                    Err(reason) => Err(reason),
                 }
-                Err(reason) => Err(reason),
-            },
+            }
             (command, Some(running)) if running.id == id => {
                 running.last_read = Instant::now();
                 let recording = running.recorder.recording().clone();
                 if command == Command::Stop {
-                    (self.running, self.changed) = (None, true);
+                    (self.running, event) = (None, Some(Event::LiveTrace(None)));
                 }
                 Ok(recording)
             }
@@ -75,43 +73,26 @@ impl LiveTrace {
         };
         // An error means that the caller does not wait any more.
         let _ = reply.try_send(result);
+        event
     }
 
     /// Reads the events of the kernel, and ends a trace that was not stopped.
-    pub(super) fn read(&mut self) {
-        let Some(running) = &mut self.running else { return };
+    pub(super) fn read(&mut self) -> Option<Event> {
+        let running = self.running.as_mut()?;
         running.recorder.read(&running.enforced);
-        if running.last_read.min(running.ends).elapsed() > UNREAD_MAX {
-            (self.running, self.changed) = (None, true);
-        }
+
+        self.running.take_if(|running| running.last_read.min(running.ends).elapsed() > UNREAD_MAX)?;
+        Some(Event::LiveTrace(None))
     }
 
-    pub(super) fn is_changed(&self) -> bool {
-        self.changed
-    }
-
-    /// The wanted table with the chains of the trace.
-    pub(super) fn beside<'a>(&mut self, mut ruleset: Cow<'a, Ruleset>) -> Cow<'a, Ruleset> {
-        self.changed = false;
-        if let Some(running) = &self.running {
-            add_rules(ruleset.to_mut(), &running.flows);
-        }
-        ruleset
-    }
-
-    /// Stores the policy that the kernel has now. `trial` has the objects that the trial changes.
-    pub(super) fn on_enforced(
-        &mut self,
-        revision: u64,
-        stored: &Arc<Structure>,
-        trial: Option<(&Arc<Structure>, &BTreeSet<ResourceKey>)>,
-    ) {
+    /// Stores the policy that the kernel has now.
+    pub(super) fn on_enforced(&mut self, revision: u64, stored: &Arc<Structure>, trials: &Trials) {
         let Some(running) = &mut self.running else { return };
-        let structures = [Some(stored.clone()), trial.map(|(structure, _)| structure.clone())];
+        let structures = [Some(stored.clone()), trials.structure().cloned()];
         // The revision stays while the rules are the same, so that equal packets are listed once.
         if structures != running.structures {
             (running.structures, running.enforced) = (structures, Enforced::new(revision, stored));
-            if let Some((structure, on_trial)) = trial {
+            if let Some((structure, on_trial)) = trials.structure().zip(trials.keys()) {
                 running.enforced.add(trial_rules::PREFIX, structure, on_trial);
             }
         }
@@ -121,8 +102,8 @@ impl LiveTrace {
     pub(super) async fn after_change<N: Nft>(&mut self, enforcer: &mut Enforcer<N>) -> Result<(), NftError> {
         let Some(running) = &mut self.running else { return Ok(()) };
         let remaining = running.ends.saturating_duration_since(Instant::now());
-        if (running.starting.is_some() || !enforcer.was_filled(SWITCH)) && !remaining.is_zero() {
-            enforcer.fill(SWITCH, SetKind::Families, trial_rules::all_packets(), remaining).await?;
+        if !remaining.is_zero() {
+            enforcer.fill_until(SWITCH, running.ends).await?;
         }
         if let Some(reply) = running.starting.take() {
             info!("a live trace runs for up to {remaining:.0?}");
@@ -131,26 +112,23 @@ impl LiveTrace {
         Ok(())
     }
 
-    /// Ends the trace after an error of the kernel, so that it never keeps policy from being enforced. Returns whether there was one.
-    pub(super) fn end_after(&mut self, error: &NftError) -> bool {
-        let Some(running) = self.running.take() else { return false };
+    /// Ends the trace after an error of the kernel.
+    pub(super) fn end(&mut self, error: String) {
         warn!("the live trace has ended: {error}");
-        if let Some(reply) = running.starting {
-            let _ = reply.try_send(Err(error.to_string()));
+        if let Some(reply) = self.running.take().and_then(|running| running.starting) {
+            let _ = reply.try_send(Err(error));
         }
-        true
     }
 }
 
 impl Running {
-    fn new(id: u64, flows: Vec<Flow>, duration: Duration, table: Option<&str>) -> Result<Running, String> {
+    fn new(id: u64, flows: usize, duration: Duration, table: Option<&str>) -> Result<Running, String> {
         let table = table.ok_or("the current policy is not in force")?;
-        if flows.len() > FLOWS_MAX || duration > DURATION_MAX {
+        if flows > FLOWS_MAX || duration > DURATION_MAX {
             return Err("the trace is too long, or has too many addresses".to_owned());
         }
         Ok(Running {
             id,
-            flows,
             ends: Instant::now() + duration,
             last_read: Instant::now(),
             starting: None,

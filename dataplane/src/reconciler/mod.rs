@@ -1,17 +1,21 @@
 //! Keeps the policy in the kernel equal to the policy in the store.
 //!
-//! `control_loop` waits for changes of the store, the interfaces and the kernel. After each change it calculates the
-//! wanted table. `kernel_change` brings it into the kernel with `enforcer`, and reacts to errors: `quarantine` finds
-//! endpoints whose policy the kernel refuses, and `trials` ends the trial that is enforced beside the stored policy.
-//! `missing_modules` reports the rules for which the kernel has no module.
-//! `save_timer` decides when the ruleset is saved, and `before_sync` keeps that ruleset until store and interfaces are known.
-//! `kept_bans` keeps its timed bans for longer, if the store may lack them.
-//! `audit` undoes changes by other processes, and `drift` collects them for the report. `live_trace` and `foreign_drops` add the chains that trace
-//! real packets, `local_rules` those that only this host has, and `dns` what rules by name need. `nat` adjusts the settings
-//! of the host to its NAT rules, and `nat_steps` calls it from the loop. `kept_forwarding` does so for the last ruleset,
-//! whose NAT `listed_guard` reads. `past_docker` runs beside the loop, and keeps our rules in iptables.
+//! ```text
+//!  store, interfaces, timers ──► control_loop ──Event──► controller
+//!                                     ▲                      │ Action
+//!                                     └──Event── performer ◄─┘
+//!                                                    │
+//!                                         kernel, disk, report
+//! ```
+//!
+//! The `controller` makes the decisions, and has neither a clock nor I/O. `control_loop` waits, and `performer` acts with these parts:
+//!
+//! * `enforcer` changes the table in the kernel, and `quarantine` finds the endpoints whose policy the kernel refuses.
+//! * `dns`, `live_trace` and `local_rules` run what rules by name, traces of real packets and timed local rules need.
+//! * `nat` adjusts the settings of the host to its NAT rules. `kept_forwarding` does so for the last ruleset, whose NAT
+//!   `listed_guard` reads. `past_docker` runs beside the loop, and keeps our rules in iptables.
+//! * `kept_bans`, `disarmed`, `full_limits` and `staged_counts` read sets and counters from the kernel.
 
-mod audit;
 mod control_loop;
 mod controller;
 mod disarmed;
@@ -20,18 +24,18 @@ mod enforcer;
 mod full_limits;
 mod kept_bans;
 mod kept_forwarding;
-mod kernel_change;
 mod listed_guard;
-mod listing;
 mod live_trace;
 mod local_rules;
 mod nat;
-mod nat_steps;
 mod past_docker;
+mod performer;
 mod quarantine;
 mod staged_counts;
+mod table_cache;
 #[cfg(test)]
 mod tests;
+mod wall_clock;
 
 use std::future::Future;
 use std::io;
@@ -46,13 +50,14 @@ use appliance_resources::packet::live_trace::{Command, Reply};
 use tokio::sync::{mpsc, watch};
 use tracing::info;
 
-pub use self::listing::Listing;
+pub use self::enforcer::Listing;
 use crate::dns::Names;
 use crate::foreign_drops::{FirstPacket, observer};
 use crate::local_rules::LocalObjects;
 use crate::nft::{Kernel, Nft, ProbeError, probe};
 use crate::policy::Update;
 use crate::reconciler::control_loop::ControlLoop;
+use crate::reconciler::enforcer::Enforcer;
 use crate::reconciler::nat::NatHost;
 use crate::report::Report;
 use crate::rule_renderer::RenderOptions;
@@ -192,10 +197,9 @@ pub async fn run(
         queries: options.drop_queries.clone(),
     };
     let observing = observer::run(context, options.first_packets.clone(), watch_sender);
-    let mut control_loop = ControlLoop::new(options, kernel, report);
-    control_loop.foreign_drops.wanted = watched;
-    let (iptables, keeping_iptables) = past_docker::task(control_loop.render.table.clone());
-    control_loop.nat_host = Some(NatHost::new(iptables));
+    let (iptables, keeping_iptables) = past_docker::task(options.table.clone());
+    let mut control_loop =
+        ControlLoop::new(options, kernel, Some(NatHost::new(iptables)), report).with_observer(watched);
 
     let enforcing = control_loop.run(inputs, interfaces, shutdown);
     tokio::select! {
@@ -217,18 +221,16 @@ pub async fn run_simulated(
     suspended: fn() -> Duration,
 ) {
     let (_interfaces_sender, interfaces) = watch::channel(Some(interfaces));
-    let mut control_loop = ControlLoop::new(options, kernel, watch::channel(Report::default()).0);
-    control_loop.trials.suspended = suspended;
+    let mut control_loop =
+        ControlLoop::new(options, kernel, None, watch::Sender::default()).with_suspended(suspended);
     control_loop.run(inputs, interfaces, std::future::pending()).await;
 }
 
 /// Switches on the forwarding that the NAT of the table in the kernel needs. For a node that cannot start.
 pub async fn forward_for_last_ruleset(options: Options) {
-    let kernel = Kernel::open(&options.nft, &options.table);
-    let (report, _) = watch::channel(Report::default());
-    let mut control_loop = ControlLoop::new(options, kernel, report);
+    let mut enforcer = Enforcer::new(Kernel::open(&options.nft, &options.table));
 
-    kept_forwarding::KeptForwarding::default().update(&mut control_loop.enforcer).await;
+    kept_forwarding::KeptForwarding::default().update(&mut enforcer).await;
 }
 
 /// Keeps the last enforced ruleset in force until `released` completes, and undoes changes by other processes. For a
@@ -240,8 +242,7 @@ pub async fn keep_last_ruleset(options: Options, released: impl Future<Output = 
     let (_interfaces_sender, interfaces) = watch::channel(None);
     let (report, _) = watch::channel(Report::default());
     let (iptables, keeping_iptables) = past_docker::task(options.table.clone());
-    let mut control_loop = ControlLoop::new(options, kernel, report);
-    control_loop.nat_host = Some(NatHost::new(iptables));
+    let mut control_loop = ControlLoop::new(options, kernel, Some(NatHost::new(iptables)), report);
 
     tokio::select! {
         () = control_loop.run(inputs, interfaces, std::future::pending()) => {}

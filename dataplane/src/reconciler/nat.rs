@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use appliance_host::forwarding::{self, Forwarding};
 use appliance_host::interfaces::Interfaces;
+use appliance_host::listeners::ipvs::Ipvs;
 use appliance_host::sockets::socket_options;
 use appliance_resources::address::Family;
 use appliance_resources::expiry::Time;
@@ -21,9 +22,13 @@ use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 use crate::connections::stale_nat::NatChange;
+use crate::nft::{Nft, NftError};
+use crate::reconciler::controller::table::{Stored, Table};
+use crate::reconciler::enforcer::Enforcer;
 use crate::reconciler::kept_forwarding::KeptForwarding;
 use crate::reconciler::past_docker::IptablesTask;
-use crate::rule_renderer::nat::{Guard, NatOptions};
+use crate::reconciler::wall_clock;
+use crate::rule_renderer::nat::{Guard, NAT_HOOKS, NatOptions};
 
 /// How often the node looks whether the connections of ended rules have closed.
 const DRAIN_INTERVAL: Duration = Duration::from_secs(5);
@@ -33,8 +38,8 @@ const BOUND_SOCKETS_MAX: usize = 256;
 
 /// The host of a node that enforces in a real kernel.
 pub(super) struct NatHost {
-    pub(super) iptables: IptablesTask,
-    pub(super) kept: KeptForwarding,
+    iptables: IptablesTask,
+    kept: KeptForwarding,
     interfaces: Interfaces,
     /// Whether no interface has our tag. Then a host without NAT needs no further look at its settings.
     has_no_tag: bool,
@@ -42,10 +47,12 @@ pub(super) struct NatHost {
     compared: Option<Vec<Nat>>,
     /// The value of `bound` at that time.
     compared_bound: BTreeSet<(u8, SocketAddr)>,
-    /// The NAT of the last [`NatHost::update`], and the sockets of its redirects that are bound to a single address.
+    /// The NAT of the last [`NatHost::read`], and the sockets of its redirects that are bound to a single address.
     rendered: Vec<Nat>,
     bound: BTreeSet<(u8, SocketAddr)>,
     draining: Option<Draining>,
+    /// Whether the services of IPVS and the sockets behind redirects must be read again.
+    are_listeners_outdated: bool,
 }
 
 /// Rules have ended, and their TCP connections may still be open.
@@ -66,21 +73,42 @@ impl NatHost {
             rendered: Vec::new(),
             bound: BTreeSet::new(),
             draining: None,
+            are_listeners_outdated: true,
         }
     }
 
-    /// Notes that the kernel has NAT rules of an earlier process. Some may have ended while the node was stopped.
-    pub(super) fn on_earlier_rules(&mut self) {
-        self.compared = None;
-        self.draining = Some(Draining { ended: Vec::new(), check_at: Instant::now() });
+    pub(super) fn iptables(&mut self) -> &mut IptablesTask {
+        &mut self.iptables
+    }
+
+    pub(super) fn kept(&mut self) -> &mut KeptForwarding {
+        &mut self.kept
+    }
+
+    /// Notes whether the kernel has NAT rules of an earlier process, some of which may have ended while the node was stopped. A host
+    /// without them is spared the listing of its conntrack entries.
+    pub(super) fn look_for_earlier_rules(&mut self, enforcer: &Enforcer<impl Nft>) {
+        // The chains of a trial have a prefix.
+        if enforcer.digests().keys().any(|chain| NAT_HOOKS.iter().any(|name| chain.ends_with(name))) {
+            self.compared = None;
+            self.draining = Some(Draining { ended: Vec::new(), check_at: Instant::now() });
+        }
+    }
+
+    /// Sockets and services change without an event, so the caller calls this every second.
+    pub(super) fn forget_listeners(&mut self) {
+        self.are_listeners_outdated = true;
     }
 
     pub(super) fn on_interfaces(&mut self, interfaces: &Interfaces) {
         self.interfaces.clone_from(interfaces);
     }
 
-    /// Follows a change of the NAT, which includes that of a trial, and returns what the table needs for it.
-    pub(super) fn update(&mut self, all: &[&Nat], are_listeners_outdated: bool) -> NatOptions {
+    /// Follows a change of the NAT, and returns what the table needs for it. The services of IPVS are `None` unless they were outdated.
+    pub(super) fn read(&mut self, table: &Table) -> (NatOptions, Option<Ipvs>) {
+        let all = &all_nat(table);
+        let are_listeners_outdated = std::mem::take(&mut self.are_listeners_outdated);
+
         let is_changed = !all.iter().copied().eq(&self.rendered);
         if is_changed {
             let earlier = std::mem::replace(&mut self.rendered, all.iter().copied().cloned().collect());
@@ -91,7 +119,21 @@ impl NatHost {
         }
         self.check_draining();
 
-        NatOptions { guard: self.guard(all), is_draining: self.draining.is_some(), bound: self.bound.clone() }
+        let guard = self.guard(all);
+        let options = NatOptions { guard, is_draining: self.draining.is_some(), bound: self.bound.clone() };
+        (options, are_listeners_outdated.then(Ipvs::read))
+    }
+
+    /// Adjusts the host to the NAT in the table, which the kernel must have.
+    pub(super) fn sync(&mut self, table: &Table, stored: &Stored) -> Result<(), NftError> {
+        let switched = self.switch_forwarding(&all_nat(table), table.options().nat.guard.as_ref());
+        switched.map_err(|error| {
+            NftError::Unavailable(format!("cannot switch IPv4 forwarding for NAT: {error}"))
+        })?;
+
+        let in_force = table.trials().structure().unwrap_or(stored.structure());
+        self.forget_old_translations(&in_force.nat, wall_clock::now().into());
+        Ok(())
     }
 
     fn start_draining(&mut self, mut earlier: Vec<Nat>) {
@@ -146,7 +188,7 @@ impl NatHost {
     }
 
     /// Switches the forwarding of each interface on or off. The kernel must have the table with this guard.
-    pub(super) fn switch_forwarding(&self, all: &[&Nat], guard: Option<&Guard>) -> io::Result<()> {
+    fn switch_forwarding(&self, all: &[&Nat], guard: Option<&Guard>) -> io::Result<()> {
         if self.has_no_tag {
             return Ok(());
         }
@@ -170,7 +212,7 @@ impl NatHost {
     }
 
     /// Deletes the conntrack entries that the NAT in force would translate differently.
-    pub(super) fn forget_old_translations(&mut self, all: &[Nat], now: Time) {
+    fn forget_old_translations(&mut self, all: &[Nat], now: Time) {
         let in_force = || all.iter().filter(|nat| nat.is_in_force(now));
         let has_same_rules = self.compared.as_ref().is_some_and(|compared| in_force().eq(compared));
         if has_same_rules && self.compared_bound == self.bound {
@@ -186,6 +228,13 @@ impl NatHost {
             );
         }
     }
+}
+
+/// The NAT of the stored policy and of the trial. The kernel can switch between the two at any time.
+fn all_nat(table: &Table) -> Vec<&Nat> {
+    let structures = table.stored().map(Stored::structure).into_iter().chain(table.trials().structure());
+
+    structures.flat_map(|structure| &structure.nat).collect()
 }
 
 /// The sockets that listen at the target port of a redirect, and only at one address.

@@ -11,28 +11,21 @@ use std::sync::Arc;
 use appliance_resources::ResourceKey;
 
 use crate::nft::plan::LoadMode;
-use crate::nft::{Nft, NftError, Ruleset};
+use crate::nft::{Nft, NftError};
 use crate::policy::desired::Endpoint;
 use crate::policy::{Desired, Structure};
+use crate::reconciler::controller::table::Stored;
 use crate::reconciler::enforcer::Enforcer;
 use crate::rule_renderer::{RenderOptions, render};
-
-/// A ruleset that the kernel accepts.
-pub(super) struct Accepted {
-    /// The structure, in which the quarantined endpoints deny everything.
-    pub(super) structure: Arc<Structure>,
-    pub(super) ruleset: Ruleset,
-    /// The quarantined endpoints, and the kernel's error for each.
-    pub(super) quarantined: BTreeMap<ResourceKey, String>,
-}
 
 /// Searches for the endpoints to quarantine. Returns `None` if the kernel refuses the ruleset even with all endpoints in
 /// quarantine, or if nft does not work.
 pub(super) async fn find<N: Nft>(
     enforcer: &mut Enforcer<N>,
-    desired: &Desired,
+    stored: &Stored,
     options: &RenderOptions,
-) -> Option<Accepted> {
+) -> Option<Stored> {
+    let desired = stored.desired();
     let with_policy = |some: &[Vec<&ResourceKey>]| {
         let kept: BTreeSet<&ResourceKey> = some.iter().flatten().copied().collect();
         with_denied(desired, &desired.structure.endpoints.keys().filter(|key| !kept.contains(key)).collect())
@@ -59,8 +52,7 @@ pub(super) async fn find<N: Nft>(
             Err(NftError::Unavailable(_) | NftError::Interrupted(_)) => return None,
         }
     }
-    let desired = with_denied(desired, &quarantined.keys().collect());
-    Some(Accepted { ruleset: render(&desired, options), structure: desired.structure, quarantined })
+    Some(stored.with_quarantine(with_denied(desired, &quarantined.keys().collect()), quarantined, options))
 }
 
 /// The endpoints, those with the same policy together. The kernel accepts or refuses all of them.

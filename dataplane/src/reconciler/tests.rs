@@ -18,7 +18,8 @@ use crate::nft::actual::Actual;
 use crate::nft::fake::FakeNft;
 use crate::nft::{Event, Generations, Nft, NftError, Operation, Ruleset};
 use crate::policy::Calculator;
-use crate::reconciler::control_loop::{RETRY_MAX, STOP_TIMEOUT};
+use crate::reconciler::control_loop::STOP_TIMEOUT;
+use crate::reconciler::controller::RETRY_MAX;
 use crate::reconciler::controller::save_timer::SAVE_DELAY;
 use crate::rule_renderer::golden_case::updates;
 use crate::rule_renderer::render;
@@ -153,13 +154,14 @@ impl Running {
     }
 
     fn start_in(fake: Shared, state_dir: Option<&Path>) -> Running {
-        Running::start_with(fake, state_dir, |_| {})
+        Running::start_with(fake, state_dir, None, || Duration::ZERO)
     }
 
     fn start_with(
         fake: Shared,
         state_dir: Option<&Path>,
-        edit: impl FnOnce(&mut ControlLoop<Shared>),
+        listing: Option<Listing>,
+        suspended: fn() -> Duration,
     ) -> Running {
         let (inputs, receiver) = mpsc::channel(16);
         let (links, links_receiver) = watch::channel(None);
@@ -170,9 +172,9 @@ impl Running {
         };
         let (always_open, always_open_receiver) = watch::channel(RenderOptions::default().always_open);
         let state_dir = state_dir.map(Path::to_owned);
-        let options = Options { always_open: always_open_receiver, state_dir, ..Options::new("here") };
-        let mut enforcing = ControlLoop::new(options, fake.clone(), sender);
-        edit(&mut enforcing);
+        let options =
+            Options { always_open: always_open_receiver, state_dir, listing, ..Options::new("here") };
+        let mut enforcing = ControlLoop::new(options, fake.clone(), None, sender).with_suspended(suspended);
         tokio::spawn(async move { enforcing.run(receiver, links_receiver, shutdown).await });
         Running { fake, inputs, links, report, always_open, _stop: stop }
     }

@@ -1,4 +1,4 @@
-//! Collects changes by other processes until they are undone and reported.
+//! Decides when the table is audited, and collects the changes by other processes until they are undone and reported.
 //!
 //! If the table is changed again and again, each repair waits longer, so that many changes cost one listing.
 
@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::nft::actual::Difference;
-use crate::reconciler::enforcer::ChangedBy;
+use crate::policy::desired::REFRESH_INTERVAL;
 
 /// Differences that the report names.
 const DIFFERENCES_MAX: usize = 16;
@@ -19,23 +19,61 @@ const REPEATED_WITHIN: Duration = Duration::from_secs(10);
 /// Each repeated change adds this to the pause.
 const PAUSE_STEP: Duration = Duration::from_millis(50);
 /// The longest pause. Changes must be undone within a second.
-pub(crate) const PAUSE_MAX: Duration = Duration::from_millis(500);
+pub(super) const PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// Who changed the table.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum ChangedBy {
+    /// One or more processes, and what they did.
+    Process(String),
+    /// The announcement was lost.
+    Unknown,
+}
 
 /// Changes by other processes that are not undone yet. Displays them for the report.
 #[derive(Default)]
-pub(crate) struct Drift {
+pub(super) struct Drift {
     differences: Vec<String>,
     /// The number of further differences.
     unnamed: usize,
     processes: Vec<String>,
     last_change: Option<Instant>,
     repeated: u32,
+    /// How often the table is audited without a cause.
+    interval: Option<Duration>,
+    regular_audit: Option<Instant>,
+    /// When the table is audited earlier, because another process may have changed it again.
+    recheck: Option<Instant>,
 }
 
 impl Drift {
+    pub(super) fn new() -> Drift {
+        Drift { interval: REFRESH_INTERVAL, ..Drift::default() }
+    }
+
+    pub(super) fn set_audit_interval(&mut self, interval: Option<Duration>, now: Instant) {
+        if interval != self.interval {
+            self.interval = interval;
+            self.regular_audit = interval.and_then(|interval| now.checked_add(interval));
+        }
+    }
+
+    pub(super) fn recheck_at(&mut self, at: Instant) {
+        self.recheck = Some(at);
+    }
+
+    pub(super) fn next_audit(&self) -> Option<Instant> {
+        self.recheck.into_iter().chain(self.regular_audit).min()
+    }
+
+    /// An audit begins, for whatever cause.
+    pub(super) fn on_audit(&mut self, now: Instant) {
+        self.recheck = None;
+        self.regular_audit = self.interval.and_then(|interval| now.checked_add(interval));
+    }
+
     /// How long to wait after a change before the table is listed.
-    pub(crate) fn pause(&mut self) -> Duration {
-        let now = Instant::now();
+    pub(super) fn pause(&mut self, now: Instant) -> Duration {
         let is_repeated = self.last_change.is_some_and(|last| now.duration_since(last) < REPEATED_WITHIN);
         self.repeated = if is_repeated { self.repeated.saturating_add(1) } else { 0 };
         self.last_change = Some(now);
@@ -43,7 +81,7 @@ impl Drift {
     }
 
     /// Adds a process that has changed the table. The next listing shows how.
-    pub(crate) fn add_process(&mut self, changed_by: ChangedBy) {
+    pub(super) fn add_process(&mut self, changed_by: ChangedBy) {
         if let ChangedBy::Process(process) = changed_by
             && self.processes.len() < PROCESSES_MAX
         {
@@ -52,7 +90,7 @@ impl Drift {
     }
 
     /// Adds the differences of a listing. If there are none at all, the known processes changed nothing.
-    pub(crate) fn add(&mut self, found: Vec<Difference>) {
+    pub(super) fn add(&mut self, found: Vec<Difference>) {
         for Difference(difference) in found {
             if self.differences.contains(&difference) {
                 continue;
@@ -68,13 +106,34 @@ impl Drift {
         }
     }
 
+    /// Adds what one of our changes has met. A process may have struck after our last transaction, so it causes a recheck.
+    pub(super) fn add_during_change(
+        &mut self,
+        found: Vec<Difference>,
+        by: Option<ChangedBy>,
+        recheck: Instant,
+    ) {
+        if let Some(changed_by) = by {
+            self.recheck_at(recheck);
+            self.add_process(changed_by);
+        }
+        if !found.is_empty() {
+            self.add(found);
+        }
+    }
+
+    /// Whether no drift is known or suspected.
+    pub(super) fn is_settled(&self) -> bool {
+        !self.is_pending() && self.recheck.is_none()
+    }
+
     /// Whether there are differences to undo.
-    pub(crate) fn is_pending(&self) -> bool {
+    pub(super) fn is_pending(&self) -> bool {
         !self.differences.is_empty()
     }
 
     /// Removes all differences after they were undone, and returns their description.
-    pub(crate) fn take_repaired(&mut self) -> Option<String> {
+    pub(super) fn take_repaired(&mut self) -> Option<String> {
         let description = self.is_pending().then(|| self.to_string());
         (self.differences, self.unnamed, self.processes) = (Vec::new(), 0, Vec::new());
         description

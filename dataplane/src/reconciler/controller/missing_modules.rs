@@ -1,16 +1,16 @@
-//! Reports the rules that have stand-ins (`nft::stand_ins`), and loads the real ones when their module arrives.
+//! Describes the rules that have stand-ins (`nft::stand_ins`), because the kernel lacks a module.
 
 use std::collections::BTreeSet;
 
 use appliance_resources::protection::COMMAND;
 use appliance_resources::{Action, Kind, MissingModule, ResourceKey};
-use tracing::info;
 
 use crate::nft::features::{self, Feature};
-use crate::nft::{Nft, Rule, Ruleset, stand_ins};
+use crate::nft::{Rule, Ruleset, stand_ins};
 use crate::policy::Calculator;
 use crate::policy::desired::PolicyRule;
-use crate::reconciler::control_loop::ControlLoop;
+use crate::reconciler::controller::calculation::Calculation;
+use crate::reconciler::controller::table::Table;
 
 const DENY_ACTION: &str = "nftablesFilterDenyAction";
 
@@ -20,31 +20,19 @@ const DROPS_LIMITED: &str = "its new connections are dropped, except at SSH port
 const DROPS_SILENTLY: &str = "packets are dropped instead of rejected";
 const LOGS_NOTHING: &str = "nothing is logged";
 
-impl<N: Nft> ControlLoop<N> {
-    /// Runs each second, because no event announces a module.
-    pub(crate) async fn check_modules(&mut self) {
-        if self.enforcer.finds_new_feature().await {
-            info!("the kernel now has a module that was missing");
-            self.render_with_new_options().await;
-            self.enforce().await;
-        }
+/// The rules that need these features. The report about a trial names one that the trial has added.
+pub(super) fn find(calculation: &Calculation, table: &mut Table, missing: &[Feature]) -> Vec<MissingModule> {
+    let Some(stored) = table.stored() else { return Vec::new() };
+    let mut found = affected(calculation.stored(), stored.ruleset(), missing);
+
+    if let Some((calculator, ruleset)) = calculation.trial().zip(table.trials().ruleset()) {
+        let mut added = affected(calculator, ruleset, missing);
+        added.retain(|one| !found.contains(one));
+
+        table.trials_mut().note_problem(added.first().map(|one| format!("all of it: {}", one.message)));
+        found.extend(added);
     }
-
-    /// Notes the rules with stand-ins for the next report. A trial names one that it has added.
-    pub(crate) fn note_missing_modules(&mut self) {
-        let Some(wanted) = &self.wanted else { return };
-        let missing = self.enforcer.missing_features();
-
-        let mut found = affected(&self.calculator, &wanted.ruleset, missing);
-        if let Some((calculator, ruleset)) = self.trials.policy() {
-            let mut added = affected(calculator, ruleset, missing);
-            added.retain(|one| !found.contains(one));
-
-            self.trials.note_problem(added.first().map(|one| format!("all of it: {}", one.message)));
-            found.extend(added);
-        }
-        self.reporter.set_missing_modules(found);
-    }
+    found
 }
 
 /// The objects that need these features. `ruleset` is rendered from the last result of `calculator`.

@@ -7,11 +7,11 @@ use tokio::time::Instant;
 /// The delay before a changed ruleset is saved, so that many changes cost one write.
 pub(crate) const SAVE_DELAY: Duration = Duration::from_secs(2);
 /// The same if only the timed bans of a replica have changed.
-pub(crate) const BAN_SAVE_DELAY: Duration = Duration::from_secs(60);
+pub(super) const BAN_SAVE_DELAY: Duration = Duration::from_secs(60);
 
 /// The time of the next save. The delay of a change begins when the kernel has it.
 #[derive(Default)]
-pub(crate) struct SaveTimer {
+pub(super) struct SaveTimer {
     /// The shortest delay among the changes that the kernel does not have yet.
     delay: Option<Duration>,
     due: Option<Instant>,
@@ -19,12 +19,12 @@ pub(crate) struct SaveTimer {
 
 impl SaveTimer {
     /// Notes a change that the kernel gets next, and that must be saved within `delay`.
-    pub(crate) fn on_change(&mut self, delay: Duration) {
+    pub(super) fn on_change(&mut self, delay: Duration) {
         self.delay = Some(self.delay.map_or(delay, |earlier| earlier.min(delay)));
     }
 
     /// The kernel has all changes, and they are not saved. A save that is already planned never moves to a later time.
-    pub(crate) fn on_enforced(&mut self, now: Instant) {
+    pub(super) fn on_enforced(&mut self, now: Instant) {
         self.due = match (self.due, self.delay.take()) {
             (Some(due), Some(delay)) => Some(due.min(now + delay)),
             (Some(due), None) => Some(due),
@@ -32,16 +32,16 @@ impl SaveTimer {
         };
     }
 
-    pub(crate) fn due(&self) -> Option<Instant> {
+    pub(super) fn due(&self) -> Option<Instant> {
         self.due
     }
 
-    pub(crate) fn on_saved(&mut self) {
+    pub(super) fn on_saved(&mut self) {
         self.due = None;
     }
 
     /// The planned save cannot happen, because the kernel lacks the wanted ruleset. It is made up for once the kernel has it.
-    pub(crate) fn on_skipped(&mut self) {
+    pub(super) fn on_skipped(&mut self) {
         self.due = None;
         self.on_change(SAVE_DELAY);
     }

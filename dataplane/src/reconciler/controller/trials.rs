@@ -1,11 +1,10 @@
 //! The trial that is enforced beside the stored policy.
 //!
-//! A second calculator has the objects of the store, but those of the trial instead of the stored ones. Its rules are in
-//! the same table (`rule_renderer::trial_rules`). Packets meet them as long as a timed set has members, so the kernel
-//! returns to the stored policy even if this process has ended.
+//! Its rules are in the same table (`rule_renderer::trial_rules`). Packets meet them as long as a timed set, the *switch*, has
+//! members. So the kernel returns to the stored policy even if this process has ended.
 //!
 //! ```text
-//!  Starting ──► InForce ──┬─► Returned, Ended: the set is emptied, then the rules are removed
+//!  Starting ──► InForce ──┬─► Returned, Ended: the switch is emptied, then the rules are removed
 //!     │                   └─► Confirmed: the stored policy is changed first, then the same
 //!     └► Refused
 //! ```
@@ -15,28 +14,23 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use appliance_host::interfaces::Interfaces;
 use appliance_resources::kinds::trial::{DURATION_MAX, RETURN_DELAY};
-use appliance_resources::{AnyResource, EndpointState, Kind, ResourceKey, TrialReport, TrialState};
-use rustix::time::{ClockId, clock_gettime};
+use appliance_resources::{AnyResource, EndpointState, ResourceKey, TrialReport, TrialState};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use crate::nft::{Elements, Nft, NftError, Ruleset, SetKind};
-use crate::policy::{Calculator, Desired, Structure, Update};
-use crate::reconciler::enforcer::Enforcer;
-use crate::rule_renderer::trial_rules::{self, PREFIX, SWITCH};
+use crate::nft::Ruleset;
+use crate::policy::{Desired, Structure};
+use crate::reconciler::controller::clock::{Deadline, Now};
+use crate::rule_renderer::trial_rules::{self, PREFIX};
 use crate::rule_renderer::{Cache, RenderOptions, refresh, render};
-use crate::test_clock;
 use crate::trial::{Trial, TrialChange};
 
 /// How long a confirmed trial stays in force at least, until the kernel has the new stored policy.
 pub(crate) const CONFIRMED_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Two clocks cannot be read at the same moment, so a shorter difference between them is no suspend.
-const SUSPEND_MIN: Duration = Duration::from_secs(1);
-
 /// The running trial, and the report about the last one.
+#[derive(Default)]
 pub(crate) struct Trials {
     /// A trial that has arrived, but has not begun.
     waiting: Option<Trial>,
@@ -44,23 +38,19 @@ pub(crate) struct Trials {
     report: Option<TrialReport>,
     /// Whether the kernel may still enforce a trial that this process has started.
     is_filled: bool,
-    /// Whether a trial began or ended since the last [`Trials::flush`].
-    changed: bool,
-    /// How long the host was suspended since its start.
-    pub(crate) suspended: fn() -> Duration,
 }
 
 struct RunningTrial {
     name: String,
     revision: u64,
-    duration: Duration,
+    /// How long the trial is in force without a decision.
+    timeout: Duration,
     phase: Phase,
     ends: Deadline,
     /// The objects that the trial creates, replaces or deletes.
     keys: BTreeSet<ResourceKey>,
-    calculator: Calculator,
-    /// The structure and its rules; `None` as long as the trial changes nothing on this node.
-    rendered: Option<(Arc<Structure>, Ruleset)>,
+    /// The policy and its rules; `None` as long as the trial changes nothing on this node.
+    rendered: Option<(Desired, Ruleset)>,
     /// Only for changes of members. Its rules would be a second copy, because they have no prefix.
     cache: Cache,
     /// The lists of networks that have differed from the stored ones. They stay separate, so that a confirmation changes no
@@ -79,71 +69,19 @@ enum Phase {
     Confirmed,
 }
 
-/// A point in time. The time in which the host is suspended counts, unlike for [`Instant`] and for the kernel's sets.
-#[derive(Clone, Copy)]
-struct Deadline {
-    at: Instant,
-    /// [`Trials::suspended`] when the deadline was set.
-    suspended: Duration,
-}
-
-impl Default for Trials {
-    fn default() -> Trials {
-        Trials {
-            waiting: None,
-            running: None,
-            report: None,
-            is_filled: false,
-            changed: false,
-            suspended: time_in_suspend,
-        }
-    }
-}
-
 impl Trials {
-    /// Passes on a change of the store. The objects of the trial stay as they are in the trial.
-    pub(crate) fn on_update(&mut self, update: &Update) {
-        let Some(running) = &mut self.running else { return };
-        let is_overridden = match update {
-            Update::Set(resource) => running.keys.contains(&resource.key()),
-            Update::Deleted(key) => running.keys.contains(key),
-            Update::Ban { name, .. } => {
-                running.keys.contains(&ResourceKey::global(Kind::GlobalNetworkSet, name))
-            }
-            Update::Addresses { .. } | Update::NoBans | Update::KeptBans(_) => false,
-        };
-        if !is_overridden {
-            running.calculator.on_update(update.clone());
-        }
-    }
-
-    pub(crate) fn on_in_sync(&mut self) {
-        if let Some(running) = &mut self.running {
-            running.calculator.on_in_sync();
-        }
-    }
-
-    pub(crate) fn on_interfaces(&mut self, interfaces: &Interfaces) {
-        if let Some(running) = &mut self.running {
-            running.calculator.keep_bindings();
-            running.calculator.on_interfaces(interfaces);
-        }
-    }
-
-    /// Stores the start or the end of a trial. The next [`Trials::flush`] has the effect.
-    pub(crate) fn on_change(&mut self, change: TrialChange) {
+    /// Notes the start or the end of a trial.
+    pub(super) fn on_change(&mut self, change: TrialChange) {
         match change {
             TrialChange::Started(trial) => self.waiting = Some(*trial),
             TrialChange::Confirmed { name } => self.on_decision(name, TrialState::Confirmed),
             TrialChange::Ended { name } => self.on_decision(name, TrialState::Ended),
         }
-        self.changed = true;
     }
 
     fn on_decision(&mut self, name: String, decision: TrialState) {
         if self.waiting.take_if(|trial| trial.name == name).is_some() {
-            self.report = Some(TrialReport { name, state: decision, ..TrialReport::default() });
-            return;
+            return self.set_report(name, decision, "");
         }
         match &mut self.running {
             Some(running) if running.name == name => {
@@ -163,58 +101,60 @@ impl Trials {
         }
     }
 
-    /// Begins the trial that has arrived. `stored` has the stored policy; `None` if it is not known yet.
-    pub(crate) fn start(&mut self, stored: Option<&Calculator>) {
-        // First, the kernel must have the stored policy with the objects of the trial before.
-        let is_free = self.running.as_ref().is_none_or(|running| running.phase != Phase::Confirmed);
-        let Some(trial) = self.waiting.take_if(|_| is_free) else { return };
-        let ends = self.deadline(trial.duration.min(DURATION_MAX) + RETURN_DELAY);
-        match stored {
-            Some(stored) => self.running = Some(RunningTrial::new(trial, stored.clone(), ends)),
-            None => {
-                let reason = "this host has not received the stored policy yet".to_owned();
-                self.report = Some(TrialReport {
-                    name: trial.name,
-                    state: TrialState::Refused,
-                    reason,
-                    ..TrialReport::default()
-                });
-            }
+    /// Whether a trial has arrived and may begin. First, the kernel must have the stored policy with the objects of the trial before.
+    pub(super) fn can_start(&self) -> bool {
+        self.waiting.is_some() && !self.is_in(Phase::Confirmed)
+    }
+
+    /// Begins the trial that has arrived and returns it, or refuses it.
+    pub(super) fn start(&mut self, has_stored_policy: bool, now: Now) -> Option<Trial> {
+        let trial = self.waiting.take()?;
+        if !has_stored_policy {
+            self.set_report(
+                trial.name,
+                TrialState::Refused,
+                "this host has not received the stored policy yet",
+            );
+            return None;
         }
-        self.changed = true;
+
+        self.running = Some(RunningTrial::new(&trial, now));
+        Some(trial)
     }
 
     /// Ends the trial. The next change of the kernel removes its rules.
     fn end(&mut self, state: TrialState, reason: &str) {
         if let Some(RunningTrial { name, .. }) = self.running.take() {
             info!("trial {name} has ended with the state {state:?}");
-            self.report =
-                Some(TrialReport { name, state, reason: reason.to_owned(), ..TrialReport::default() });
+            self.set_report(name, state, reason);
         }
     }
 
+    fn set_report(&mut self, name: String, state: TrialState, reason: &str) {
+        self.report = Some(TrialReport { name, state, reason: reason.to_owned(), ..TrialReport::default() });
+    }
+
     /// Ends the trial because the kernel or this node cannot enforce it.
-    pub(crate) fn refuse(&mut self, reason: &str) {
+    pub(super) fn refuse(&mut self, reason: &str) {
         warn!("the trial cannot be enforced: {reason}");
         if !self.finish_confirmed() {
             self.end(TrialState::Refused, reason);
         }
     }
 
-    /// When [`Trials::check_time`] must be called at the latest.
-    pub(crate) fn ends_at(&self) -> Option<Instant> {
-        self.running.as_ref().map(|running| Instant::now() + self.remaining(running.ends))
+    pub(super) fn ends_at(&self, now: Now) -> Option<Instant> {
+        self.running.as_ref().map(|running| now.instant() + now.until(running.ends))
     }
 
-    /// Ends the trial if its time is over.
-    pub(crate) fn check_time(&mut self) {
+    pub(super) fn is_over(&self, now: Now) -> bool {
+        self.ends_at(now) == Some(now.instant())
+    }
+
+    pub(super) fn on_time_over(&mut self, now: Now) {
         let Some(running) = &self.running else { return };
-        if !self.remaining(running.ends).is_zero() {
-            return;
-        }
+
         // After a suspend, the kernel would wait longer.
-        self.is_filled &= Instant::now() < running.ends.at;
-        self.changed = true;
+        self.is_filled &= !now.has_kernel_reached(running.ends);
         match running.phase {
             Phase::Starting => self.refuse("this host could not enforce its stored policy in time"),
             Phase::InForce => self.end(TrialState::Returned, ""),
@@ -222,62 +162,69 @@ impl Trials {
         }
     }
 
-    /// Calculates the rules of the trial after a change. `stored` is the stored policy. Returns whether the kernel must
-    /// change.
-    pub(crate) fn flush(&mut self, stored: &Desired, stored_changed: bool, options: &RenderOptions) -> bool {
-        let mut changed = std::mem::take(&mut self.changed);
-        let Some(running) = &mut self.running else { return changed };
-        if let Some(desired) = running.calculator.flush() {
-            desired.notices.iter().for_each(|notice| warn!("trial {}: {notice}", running.name));
-            changed = true;
+    /// Renders the policy with the trial, unless it is the same as the stored one. Once rendered, it stays.
+    pub(super) fn render(&mut self, desired: &Desired, stored: &Desired, options: &RenderOptions) {
+        let Some(running) = &mut self.running else { return };
+        if let Some(reason) = trial_rules::obstacle(&stored.structure.settings, &desired.structure.settings) {
+            return self.refuse(&reason);
         }
-        if !changed && !stored_changed {
-            return false;
-        }
-        let Some(desired) = running.calculator.last() else { return changed };
-        let obstacle = trial_rules::obstacle(&stored.structure.settings, &desired.structure.settings);
-        if let Some(reason) = obstacle {
-            self.refuse(&reason);
-            return true;
-        }
+
         running.failed_endpoint = failed_endpoint(stored, desired);
-        running.render(stored, options);
-        true
+        match &mut running.rendered {
+            Some((last, ruleset)) if Arc::ptr_eq(&last.structure, &desired.structure) => {
+                refresh(ruleset, desired, PREFIX, &mut running.cache);
+                last.clone_from(desired);
+            }
+            None if desired.structure == stored.structure && desired.sets == stored.sets => {}
+            rendered => *rendered = Some((desired.clone(), render(desired, &with_prefix(options)))),
+        }
     }
 
     /// Renders the trial again after a change of `options`.
-    pub(crate) fn render_again(&mut self, options: &RenderOptions) {
-        if let Some(running) = &mut self.running
-            && let (Some(rendered), Some(desired)) = (&mut running.rendered, running.calculator.last())
-        {
-            rendered.1 = render(desired, &with_prefix(options));
+    pub(super) fn render_again(&mut self, options: &RenderOptions) {
+        if let Some(RunningTrial { rendered: Some((desired, ruleset)), .. }) = &mut self.running {
+            *ruleset = render(desired, &with_prefix(options));
         }
     }
 
-    /// The wanted table: the stored policy, and the trial beside it.
-    pub(crate) fn beside<'a>(&mut self, stored: &'a Ruleset) -> Cow<'a, Ruleset> {
-        let Some(RunningTrial { rendered: Some((_, trial)), own_lists, .. }) = &mut self.running else {
-            return Cow::Borrowed(stored);
-        };
-        own_lists.retain(|name| trial.sets.contains_key(name));
-        own_lists.extend(trial_rules::own_lists(stored, trial));
-        Cow::Owned(trial_rules::beside(stored, trial, own_lists))
+    pub(super) fn separate_lists(&mut self, stored: &Ruleset) {
+        if let Some(RunningTrial { rendered: Some((_, trial)), own_lists, .. }) = &mut self.running {
+            own_lists.retain(|name| trial.sets.contains_key(name));
+            own_lists.extend(trial_rules::own_lists(stored, trial));
+        }
     }
 
-    /// The policy with the trial, and the objects that the trial changes.
-    pub(crate) fn rendered(&self) -> Option<(&Arc<Structure>, &BTreeSet<ResourceKey>)> {
-        let running = self.running.as_ref()?;
-        Some((&running.rendered.as_ref()?.0, &running.keys))
+    /// The stored policy, and the trial beside it.
+    pub(crate) fn beside<'a>(&self, stored: &'a Ruleset) -> Cow<'a, Ruleset> {
+        match &self.running {
+            Some(RunningTrial { rendered: Some((_, trial)), own_lists, .. }) => {
+                Cow::Owned(trial_rules::beside(stored, trial, own_lists))
+            }
+            _ => Cow::Borrowed(stored),
+        }
     }
 
-    /// The calculator with the objects of the trial, and its rules.
-    pub(crate) fn policy(&self) -> Option<(&Calculator, &Ruleset)> {
-        let running = self.running.as_ref()?;
-        Some((&running.calculator, &running.rendered.as_ref()?.1))
+    /// The name of the running trial.
+    pub(crate) fn name(&self) -> Option<&str> {
+        self.running.as_ref().map(|running| running.name.as_str())
+    }
+
+    /// The policy with the trial, if the trial has rules.
+    pub(crate) fn structure(&self) -> Option<&Arc<Structure>> {
+        Some(&self.running.as_ref()?.rendered.as_ref()?.0.structure)
+    }
+
+    /// The objects that the running trial changes.
+    pub(crate) fn keys(&self) -> Option<&BTreeSet<ResourceKey>> {
+        self.running.as_ref().map(|running| &running.keys)
+    }
+
+    pub(super) fn ruleset(&self) -> Option<&Ruleset> {
+        Some(&self.running.as_ref()?.rendered.as_ref()?.1)
     }
 
     /// Adds what the kernel cannot enforce to the report about a trial in force, unless that has a reason already.
-    pub(crate) fn note_problem(&mut self, problem: Option<String>) {
+    pub(super) fn note_problem(&mut self, problem: Option<String>) {
         if let (Some(report), Some(problem)) = (&mut self.report, problem)
             && report.state == TrialState::InForce
             && report.reason.is_empty()
@@ -286,62 +233,62 @@ impl Trials {
         }
     }
 
-    /// Whether the kernel should have rules of a trial.
-    pub(crate) fn has_rules(&self) -> bool {
-        self.running.as_ref().is_some_and(|running| running.rendered.is_some())
-    }
-
     /// Whether the kernel never had the rules of this trial.
-    pub(crate) fn is_starting(&self) -> bool {
-        self.running.as_ref().is_some_and(|running| running.phase == Phase::Starting)
+    pub(super) fn is_starting(&self) -> bool {
+        self.is_in(Phase::Starting)
     }
 
-    /// Before the kernel changes: returns it to the stored policy if the trial has ended, or keeps a confirmed trial in
-    /// force until the change is done. If this fails, the kernel returns by itself.
-    pub(crate) async fn before_change<N: Nft>(&mut self, enforcer: &mut Enforcer<N>) {
-        let timeout = match &self.running {
-            Some(running) if running.phase == Phase::InForce => return,
+    /// The timeout that the switch needs before the kernel changes. An ended trial returns to the stored policy at once, and a
+    /// confirmed one stays in force until the change is done.
+    pub(super) fn timeout_before_change(&self, now: Now) -> Option<Duration> {
+        match &self.running {
+            Some(running) if running.phase == Phase::InForce => None,
             Some(running) if running.phase == Phase::Confirmed => {
-                if self.remaining(running.ends) >= CONFIRMED_TIMEOUT {
-                    return;
-                }
-                Some(CONFIRMED_TIMEOUT)
+                (now.until(running.ends) < CONFIRMED_TIMEOUT).then_some(CONFIRMED_TIMEOUT)
             }
-            _ if self.is_filled => None,
-            _ => return,
-        };
-        let members = timeout.map(|_| trial_rules::all_packets()).unwrap_or_default();
-        if let Err(error) = fill(enforcer, members, timeout.unwrap_or_default()).await {
-            return warn!("cannot change how long the trial is in force: {error}");
+            _ => self.is_filled.then_some(Duration::ZERO),
         }
-        let ends = timeout.map(|timeout| self.deadline(timeout));
-        match (ends, &mut self.running) {
-            (Some(ends), Some(running)) => running.ends = ends,
+    }
+
+    /// The switch has got that timeout.
+    pub(super) fn on_adjusted(&mut self, timeout: Duration, now: Now) {
+        match &mut self.running {
+            Some(running) if !timeout.is_zero() => running.ends = now.after(timeout),
             _ => self.is_filled = false,
         }
     }
 
-    /// After the kernel has the wanted table: begins the trial, or continues it if another process has deleted the table.
-    pub(crate) async fn after_change<N: Nft>(&mut self, enforcer: &mut Enforcer<N>) -> Result<(), NftError> {
+    /// The timeout that the switch needs once the kernel has the table: to begin the trial, or to continue it if another process
+    /// has deleted the table.
+    pub(super) fn timeout_after_change(&mut self, is_switch_filled: bool, now: Now) -> Option<Duration> {
         let Some(running) = &self.running else {
             self.is_filled = false;
-            return Ok(());
+            return None;
         };
-        let is_starting = running.phase == Phase::Starting;
-        let timeout =
-            if is_starting { running.duration + RETURN_DELAY } else { self.remaining(running.ends) };
-        // Before the kernel starts its timer: with a later deadline, a repair would fill the expired set again.
-        let ends = self.deadline(timeout);
-        if running.rendered.is_some() && (is_starting || !enforcer.was_filled(SWITCH)) && !timeout.is_zero() {
-            // After an error, the set may be filled all the same.
-            self.is_filled = true;
-            fill(enforcer, trial_rules::all_packets(), timeout).await?;
+        let timeout = match running.phase {
+            Phase::Starting => running.timeout,
+            _ if is_switch_filled => return None,
+            _ => now.until(running.ends),
+        };
+        if running.rendered.is_none() || timeout.is_zero() {
+            return None;
         }
-        if is_starting && let Some(running) = &mut self.running {
-            (running.phase, running.ends) = (Phase::InForce, ends);
-            info!("trial {} is in force for {timeout:?}", running.name);
+
+        // Even after an error, the switch may be filled.
+        self.is_filled = true;
+        Some(timeout)
+    }
+
+    /// The kernel has the table and the switch. `since` is a time before it started its timer: with a later deadline, a repair would
+    /// fill the expired switch again.
+    pub(super) fn on_in_force(&mut self, since: Now) {
+        let Some(running) = &mut self.running else { return };
+
+        if running.phase == Phase::Starting {
+            (running.phase, running.ends) = (Phase::InForce, since.after(running.timeout));
+            info!("trial {} is in force for {:?}", running.name, running.timeout);
         }
-        if let Some(running) = self.running.as_ref().filter(|running| running.phase == Phase::InForce) {
+        if running.phase == Phase::InForce {
             self.report = Some(TrialReport {
                 name: running.name.clone(),
                 state: TrialState::InForce,
@@ -350,12 +297,11 @@ impl Trials {
                 connections: None,
             });
         }
-        Ok(())
     }
 
     /// Ends a confirmed trial after the kernel has the new stored policy. Returns whether there was one.
-    pub(crate) fn finish_confirmed(&mut self) -> bool {
-        let is_confirmed = self.running.as_ref().is_some_and(|running| running.phase == Phase::Confirmed);
+    pub(super) fn finish_confirmed(&mut self) -> bool {
+        let is_confirmed = self.is_in(Phase::Confirmed);
         if is_confirmed {
             self.end(TrialState::Confirmed, "");
         }
@@ -363,39 +309,26 @@ impl Trials {
     }
 
     /// The report about the last trial; `None` while the kernel may still enforce a trial that has ended.
-    pub(crate) fn report(&self) -> Option<&TrialReport> {
+    pub(super) fn report(&self) -> Option<&TrialReport> {
         self.report.as_ref().filter(|_| self.running.is_some() || !self.is_filled)
     }
 
-    fn deadline(&self, after: Duration) -> Deadline {
-        Deadline { at: Instant::now() + after, suspended: (self.suspended)() }
-    }
-
-    fn remaining(&self, deadline: Deadline) -> Duration {
-        let suspended = (self.suspended)().saturating_sub(deadline.suspended);
-        let suspended = if suspended < SUSPEND_MIN { Duration::ZERO } else { suspended };
-        let skipped =
-            self.running.as_ref().map_or(Duration::ZERO, |running| test_clock::skipped(&running.name));
-
-        deadline.at.saturating_duration_since(Instant::now()).saturating_sub(suspended + skipped)
+    fn is_in(&self, phase: Phase) -> bool {
+        self.running.as_ref().is_some_and(|running| running.phase == phase)
     }
 }
 
 impl RunningTrial {
-    fn new(trial: Trial, mut calculator: Calculator, ends: Deadline) -> RunningTrial {
-        let Trial { name, revision, put, delete, duration } = trial;
-        let keys = put.iter().map(AnyResource::key).chain(delete.iter().cloned()).collect();
-        delete.into_iter().for_each(|key| calculator.on_update(Update::Deleted(key)));
-        put.into_iter().for_each(|resource| calculator.on_update(Update::Set(Box::new(resource))));
-        let duration = duration.min(DURATION_MAX);
+    fn new(trial: &Trial, now: Now) -> RunningTrial {
+        let timeout = trial.duration.min(DURATION_MAX) + RETURN_DELAY;
+
         RunningTrial {
-            name,
-            revision,
-            duration,
+            name: trial.name.clone(),
+            revision: trial.revision,
+            timeout,
             phase: Phase::Starting,
-            ends,
-            keys,
-            calculator,
+            ends: now.after(timeout),
+            keys: keys(trial),
             rendered: None,
             cache: Cache::default(),
             own_lists: BTreeSet::new(),
@@ -407,21 +340,11 @@ impl RunningTrial {
     fn is_enforced(&self) -> bool {
         self.phase != Phase::Starting && self.rendered.is_some()
     }
+}
 
-    /// Renders the trial if it differs from the stored policy. Once rendered, it stays.
-    fn render(&mut self, stored: &Desired, options: &RenderOptions) {
-        let Some(desired) = self.calculator.last() else { return };
-        match &mut self.rendered {
-            Some((structure, ruleset)) if Arc::ptr_eq(structure, &desired.structure) => {
-                refresh(ruleset, desired, PREFIX, &mut self.cache);
-            }
-            None if desired.structure == stored.structure && desired.sets == stored.sets => {}
-            rendered => {
-                let ruleset = render(desired, &with_prefix(options));
-                *rendered = Some((Arc::clone(&desired.structure), ruleset));
-            }
-        }
-    }
+/// The objects that a trial creates, replaces or deletes.
+pub(super) fn keys(trial: &Trial) -> BTreeSet<ResourceKey> {
+    trial.put.iter().map(AnyResource::key).chain(trial.delete.iter().cloned()).collect()
 }
 
 /// A misspelled interface leaves the real one open, so each login and each probe would work.
@@ -433,18 +356,4 @@ fn failed_endpoint(stored: &Desired, trial: &Desired) -> Option<String> {
 
 fn with_prefix(options: &RenderOptions) -> RenderOptions {
     RenderOptions { prefix: PREFIX.to_owned(), ..options.clone() }
-}
-
-async fn fill<N: Nft>(
-    enforcer: &mut Enforcer<N>,
-    members: Elements,
-    timeout: Duration,
-) -> Result<(), NftError> {
-    enforcer.fill(SWITCH, SetKind::Families, members, timeout).await
-}
-
-/// How long the host was suspended since its start. Only the first of the two clocks runs on in this time.
-fn time_in_suspend() -> Duration {
-    let now = |clock| Duration::try_from(clock_gettime(clock)).unwrap_or_default();
-    now(ClockId::Boottime).saturating_sub(now(ClockId::Monotonic))
 }

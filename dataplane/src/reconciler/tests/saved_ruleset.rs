@@ -114,16 +114,15 @@ async fn listing_of_the_first_loop_is_used_unless_the_table_has_changed() {
         let last = fake.with(|fake| fake.actual().clone());
 
         let options = Options { state_dir: Some(state.path().to_owned()), ..Options::new("") };
-        let mut first = ControlLoop::new(options, fake.clone(), watch::Sender::default());
+        let mut first = ControlLoop::new(options, fake.clone(), None, watch::Sender::default());
         first.keep_last_ruleset().await;
         if is_changed {
             change_while_stopped(&fake, vec![Operation::FlushChain { name: "hep/good/input".to_owned() }]);
         }
 
         let listings = fake.with(|fake| fake.listings);
-        let mut running = Running::start_with(fake.clone(), Some(state.path()), |second| {
-            second.earlier_listing = first.into_listing();
-        });
+        let mut running =
+            Running::start_with(fake.clone(), Some(state.path()), first.into_listing(), || Duration::ZERO);
         running.sync().await;
 
         assert_eq!(fake.with(|fake| fake.listings) > listings, is_changed);

@@ -279,8 +279,8 @@ async fn trial_of_a_deleted_endpoint_opens_its_interface() {
 async fn time_in_suspend_counts() {
     static SUSPENDED_SECONDS: AtomicU64 = AtomicU64::new(0);
     let fake = Shared::default();
-    let mut running = Running::start_with(fake, None, |control_loop| {
-        control_loop.trials.suspended = || Duration::from_secs(SUSPENDED_SECONDS.load(Ordering::Relaxed));
+    let mut running = Running::start_with(fake, None, None, || {
+        Duration::from_secs(SUSPENDED_SECONDS.load(Ordering::Relaxed))
     });
     running.sync().await;
     running.send("", vec![started("t", CHANGED)]).await;
