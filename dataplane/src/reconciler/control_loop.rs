@@ -18,12 +18,10 @@ use tracing::{error, info, warn};
 use crate::foreign_drops::schedule::Watch;
 use crate::local_rules::LocalObjects;
 use crate::nft::Nft;
-use crate::reconciler::controller::Controller;
-use crate::reconciler::controller::clock::Now;
-use crate::reconciler::controller::messages::{Event, Timer};
+use crate::reconciler::controller::{Controller, Event, Now, Timer};
 use crate::reconciler::enforcer::Listing;
 use crate::reconciler::nat::NatHost;
-use crate::reconciler::performer::{Arrival, Performer};
+use crate::reconciler::performer::Performer;
 use crate::reconciler::{Input, Options};
 use crate::report::Report;
 use crate::rule_renderer::RenderOptions;
@@ -41,7 +39,8 @@ enum Wake {
     Input(Input),
     Interfaces,
     Event(Event),
-    Arrival(Arrival),
+    /// The performer has received something that is no event, such as one of our own commits.
+    Other,
     Poll,
 }
 
@@ -124,7 +123,7 @@ impl<N: Nft> ControlLoop<N> {
                 rules = next_value(&mut self.local_rules) => Wake::Event(Event::LocalRules(rules)),
                 watch = next_value(&mut self.observer) => Wake::Event(Event::Observer(watch)),
                 timer = expiry(timer) => Wake::Event(Event::Timer(timer)),
-                arrival = self.performer.next_arrival() => Wake::Arrival(arrival),
+                event = self.performer.next_event() => event.map_or(Wake::Other, Wake::Event),
                 _ = poll.tick() => Wake::Poll,
             };
             tokio::select! {
@@ -165,10 +164,7 @@ impl<N: Nft> ControlLoop<N> {
             Wake::Input(input) => self.on_inputs(input, inputs).await,
             Wake::Interfaces => self.on_interfaces(interfaces).await,
             Wake::Event(event) => self.feed(event).await,
-            Wake::Arrival(arrival) => {
-                let foreign_change = self.performer.on_arrival(arrival);
-                self.feed(foreign_change).await;
-            }
+            Wake::Other => {}
             Wake::Poll => self.poll().await,
         }
 

@@ -28,7 +28,7 @@ use crate::nft::ruleset::DNS_QUEUE;
 use crate::nft::{Element, Family, Nft, Ruleset};
 use crate::policy::Structure;
 use crate::policy::desired::Domains;
-use crate::reconciler::controller::messages::Event;
+use crate::reconciler::controller::Event;
 use crate::reconciler::enforcer::Enforcer;
 use crate::rule_renderer::names;
 use crate::saved_ruleset::DnsNotes;

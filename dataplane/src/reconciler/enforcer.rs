@@ -16,7 +16,7 @@ use crate::nft::commits::{CommitKind, Commits};
 use crate::nft::netlink::events::Event;
 use crate::nft::plan::{LoadMode, plan};
 use crate::nft::{Feature, Nft, NftError, Operation, Rule, Ruleset, SetKind, Transaction, stand_ins};
-use crate::reconciler::controller::drift::ChangedBy;
+use crate::reconciler::controller::ChangedBy;
 use crate::reconciler::table_cache::{TableCache, forget_other_rules};
 use crate::rule_renderer::disarm_rules::DISARMED;
 use crate::rule_renderer::trial_rules;

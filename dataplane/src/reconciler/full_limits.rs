@@ -11,23 +11,23 @@ use tracing::debug;
 use crate::nft::ruleset::SOURCES_MAX;
 use crate::nft::{Expr, Nft, Ruleset};
 use crate::reconciler::enforcer::Enforcer;
+use crate::report::Reporter;
 use crate::rule_renderer::{names, purposes};
 
 /// Upper limit for the policies in the report, whose size is limited.
 const REPORTED_MAX: usize = 16;
 
-/// The full limits of `ruleset`; `None` if the kernel does not answer.
-pub(super) fn read(ruleset: &Ruleset, enforcer: &mut Enforcer<impl Nft>) -> Option<Vec<Gap>> {
+pub(super) fn check(ruleset: &Ruleset, enforcer: &mut Enforcer<impl Nft>, reporter: &mut Reporter) {
     let names = ruleset.sets.range(names::FULL_LIMIT.to_owned()..).map(|(name, _)| name.as_str());
     let mut filled = BTreeSet::new();
     for name in names.take_while(|name| name.starts_with(names::FULL_LIMIT)) {
-        let is_full = enforcer.has_members(name);
-        if is_full.inspect_err(|error| debug!("cannot read whether a limit is full: {error}")).ok()? {
-            filled.insert(name);
+        match enforcer.has_members(name) {
+            Ok(has_members) => filled.extend(has_members.then_some(name)),
+            Err(error) => return debug!("cannot read whether a limit is full: {error}"),
         }
     }
 
-    Some(policies_with(ruleset, &filled).into_iter().take(REPORTED_MAX).map(gap).collect())
+    reporter.full_limits(policies_with(ruleset, &filled).into_iter().take(REPORTED_MAX).map(gap).collect());
 }
 
 /// The policies and profiles whose limits fill these sets.

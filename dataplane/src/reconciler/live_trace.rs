@@ -14,7 +14,7 @@ use crate::live_trace::rules::SWITCH;
 use crate::live_trace::{Enforced, Recorder};
 use crate::nft::{Nft, NftError};
 use crate::policy::Structure;
-use crate::reconciler::controller::messages::Event;
+use crate::reconciler::controller::Event;
 use crate::reconciler::controller::trials::Trials;
 use crate::reconciler::enforcer::Enforcer;
 use crate::rule_renderer::trial_rules;

@@ -10,7 +10,8 @@
 //!
 //! The `controller` makes the decisions, and has neither a clock nor I/O. `control_loop` waits, and `performer` acts with these parts:
 //!
-//! * `enforcer` changes the table in the kernel, and `quarantine` finds the endpoints whose policy the kernel refuses.
+//! * `enforcer` changes the table in the kernel, which it knows from `table_cache`. `quarantine` finds the endpoints whose policy
+//!   the kernel refuses.
 //! * `dns`, `live_trace` and `local_rules` run what rules by name, traces of real packets and timed local rules need.
 //! * `nat` adjusts the settings of the host to its NAT rules. `kept_forwarding` does so for the last ruleset, whose NAT
 //!   `listed_guard` reads. `past_docker` runs beside the loop, and keeps our rules in iptables.

@@ -23,7 +23,7 @@ use tracing::{debug, info, warn};
 
 use crate::connections::stale_nat::NatChange;
 use crate::nft::{Nft, NftError};
-use crate::reconciler::controller::table::{Stored, Table};
+use crate::reconciler::controller::{Stored, Table};
 use crate::reconciler::enforcer::Enforcer;
 use crate::reconciler::kept_forwarding::KeptForwarding;
 use crate::reconciler::past_docker::IptablesTask;

@@ -7,15 +7,13 @@ use std::time::Duration;
 use appliance_host::interfaces::Interfaces;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
-use tracing::{info, warn};
+use tracing::warn;
 
-use crate::dns::follower::Lookup;
 use crate::foreign_drops;
 use crate::nft::plan::LoadMode;
-use crate::nft::{self, Nft, NftError, interim};
+use crate::nft::{Nft, NftError, interim};
 use crate::policy::bindings::Bindings;
-use crate::reconciler::controller::messages::{Action, Event, Finding, Outcome, Request, StartResult};
-use crate::reconciler::controller::table::{Stored, Table};
+use crate::reconciler::controller::{Action, Event, Finding, Outcome, Request, StartResult, Stored, Table};
 use crate::reconciler::disarmed::Disarmed;
 use crate::reconciler::dns::Dns;
 use crate::reconciler::enforcer::{Enforcer, Listing};
@@ -30,12 +28,6 @@ use crate::traffic::RuleNames;
 
 /// Changes and repairs wait for the count, and beside a busy table nft may never finish its listing.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// What arrives without a request.
-pub(super) enum Arrival {
-    Lookup(Lookup),
-    Commits(Vec<nft::Event>),
-}
 
 /// All of the control loop that reaches outside of the process, or into its other tasks.
 pub(super) struct Performer<N> {
@@ -114,21 +106,14 @@ impl<N: Nft> Performer<N> {
     }
 
     /// Waits for a commit of any process, or for the addresses of a name. Cancel-safe.
-    pub(super) async fn next_arrival(&mut self) -> Arrival {
+    pub(super) async fn next_event(&mut self) -> Option<Event> {
         tokio::select! {
-            lookup = self.dns.follower().next() => Arrival::Lookup(lookup),
-            commits = self.enforcer.events() => Arrival::Commits(commits),
-        }
-    }
-
-    pub(super) fn on_arrival(&mut self, arrival: Arrival) -> Option<Event> {
-        match arrival {
-            Arrival::Lookup(lookup) => self.dns.follower().on_lookup(lookup),
-            Arrival::Commits(commits) => {
-                return self.enforcer.foreign_change(&commits).map(Event::ForeignChange);
+            commits = self.enforcer.events() => self.enforcer.foreign_change(&commits).map(Event::ForeignChange),
+            lookup = self.dns.follower().next() => {
+                self.dns.follower().on_lookup(lookup);
+                None
             }
         }
-        None
     }
 
     pub(super) fn on_interfaces(&mut self, interfaces: &Interfaces) {
@@ -150,10 +135,8 @@ impl<N: Nft> Performer<N> {
     /// Reads what changes without an announcement. Most of it concerns only the report.
     pub(super) async fn poll(&mut self, generation: Option<u32>, table: &Table) -> Option<Event> {
         self.disarmed.check(generation, &mut self.enforcer, &mut self.reporter);
-        if let Some(gaps) =
-            table.stored().and_then(|stored| full_limits::read(stored.ruleset(), &mut self.enforcer))
-        {
-            self.reporter.full_limits(gaps);
+        if let Some(stored) = table.stored() {
+            full_limits::check(stored.ruleset(), &mut self.enforcer, &mut self.reporter);
         }
         self.reporter.check_saves();
         self.nat_host.iter_mut().for_each(NatHost::forget_listeners);
@@ -165,10 +148,7 @@ impl<N: Nft> Performer<N> {
             self.dns.resume(&mut self.enforcer).await;
         }
 
-        let has_arrived = self.enforcer.finds_new_feature().await;
-        has_arrived
-            .then_some(Event::ModuleArrived)
-            .inspect(|_| info!("the kernel now has a module that was missing"))
+        self.enforcer.finds_new_feature().await.then_some(Event::ModuleArrived)
     }
 
     /// Finds a change by another process whose announcement was lost.
@@ -240,10 +220,7 @@ impl<N: Nft> Performer<N> {
             Request::PrepareNames => self.dns.prepare(stored.structure(), table.trials().structure()).await,
             Request::FillSwitch(timeout) => self.enforcer.fill(trial_rules::SWITCH, timeout).await?,
             Request::Apply { is_repair, stored_first } => {
-                self.apply(table, stored, is_repair, stored_first).await?;
-                return Ok(Outcome::Applied {
-                    is_switch_filled: self.enforcer.was_filled(trial_rules::SWITCH),
-                });
+                return self.apply(table, stored, is_repair, stored_first).await;
             }
             Request::StartTraces { revision } => {
                 self.live_trace.on_enforced(revision, stored.structure(), table.trials());
@@ -259,15 +236,18 @@ impl<N: Nft> Performer<N> {
                     host.sync(table, stored)?;
                 }
             }
-            Request::CheckWithoutLearner if !self.dns.has_chains() => return Ok(Outcome::Checked(false)),
             Request::CheckWithoutLearner => {
-                return Ok(self.check(&table.trials().beside(stored.ruleset())).await);
-            }
-            Request::CheckWithoutTrial => return Ok(self.check(stored.ruleset()).await),
-            Request::Search => {
-                return Ok(Outcome::Searched(
-                    quarantine::find(&mut self.enforcer, stored, table.options()).await,
+                let ruleset = table.trials().beside(stored.ruleset());
+                return Ok(Outcome::Checked(
+                    self.dns.has_chains() && self.enforcer.check(&ruleset).await.is_ok(),
                 ));
+            }
+            Request::CheckWithoutTrial => {
+                return Ok(Outcome::Checked(self.enforcer.check(stored.ruleset()).await.is_ok()));
+            }
+            Request::Search => {
+                let found = quarantine::find(&mut self.enforcer, stored, table.options()).await;
+                return Ok(Outcome::Searched(found));
             }
             Request::Inspect => return Ok(self.inspect()),
         }
@@ -280,7 +260,7 @@ impl<N: Nft> Performer<N> {
         stored: &Stored,
         is_repair: bool,
         stored_first: bool,
-    ) -> Result<(), NftError> {
+    ) -> Result<Outcome, NftError> {
         // Before the change, because the first sample of a new rule can arrive at once.
         self.rule_names.send_modify(|names| names.update(stored.structure(), table.trials().structure()));
 
@@ -300,11 +280,7 @@ impl<N: Nft> Performer<N> {
         if let Some(host) = &mut self.nat_host {
             host.iptables().after_change(&ruleset).await;
         }
-        Ok(())
-    }
-
-    async fn check(&mut self, ruleset: &nft::Ruleset) -> Outcome {
-        Outcome::Checked(self.enforcer.check(ruleset).await.is_ok())
+        Ok(Outcome::Applied { is_switch_filled: self.enforcer.was_filled(trial_rules::SWITCH) })
     }
 
     fn inspect(&mut self) -> Outcome {

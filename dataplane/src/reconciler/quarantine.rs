@@ -14,7 +14,7 @@ use crate::nft::plan::LoadMode;
 use crate::nft::{Nft, NftError};
 use crate::policy::desired::Endpoint;
 use crate::policy::{Desired, Structure};
-use crate::reconciler::controller::table::Stored;
+use crate::reconciler::controller::Stored;
 use crate::reconciler::enforcer::Enforcer;
 use crate::rule_renderer::{RenderOptions, render};
 

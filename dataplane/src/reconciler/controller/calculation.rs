@@ -55,7 +55,7 @@ impl Calculation {
     }
 
     /// Notes the revision of an input, and how soon it must be saved.
-    pub(super) fn count_input(&mut self, input: &Input) {
+    pub(super) fn note_input(&mut self, input: &Input) {
         let mut delay = SAVE_DELAY;
         match *input {
             Input::TimedBans { revision, .. } => {

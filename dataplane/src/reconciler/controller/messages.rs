@@ -1,4 +1,6 @@
 //! The events that the controller receives, and the actions that it returns.
+//!
+//! The *learner* reads DNS responses to fill the sets of outgoing rules by name. The *observer* finds the packets that other tables drop.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -50,6 +52,7 @@ pub(crate) enum Event {
     /// That change has ended, or was given up.
     Stopped,
 
+    // The results of requests.
     Start(StartResult),
     /// The pause is over. Meanwhile, these processes have changed the table too.
     Paused(Option<ChangedBy>),

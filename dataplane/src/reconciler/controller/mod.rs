@@ -16,14 +16,14 @@
 
 mod calculation;
 mod change;
-pub(super) mod clock;
-pub(super) mod drift;
+mod clock;
+mod drift;
 mod foreign_drops;
-pub(super) mod messages;
+mod messages;
 mod missing_modules;
 pub(super) mod save_timer;
 mod start;
-pub(super) mod table;
+mod table;
 mod tracked;
 pub(super) mod trials;
 
@@ -36,13 +36,14 @@ use tracing::{debug, info, warn};
 
 use self::calculation::Calculation;
 use self::change::Change;
-use self::clock::Now;
+pub(super) use self::clock::Now;
+pub(super) use self::drift::ChangedBy;
 use self::drift::{Drift, PAUSE_MAX};
 use self::foreign_drops::ForeignDrops;
-use self::messages::{Action, Event, Finding, Outcome, Request, Timer};
+pub(super) use self::messages::{Action, Event, Finding, Outcome, Request, StartResult, Timer};
 use self::save_timer::{SAVE_DELAY, SaveTimer};
 use self::start::Start;
-use self::table::{Stored, Table};
+pub(super) use self::table::{Stored, Table};
 use self::tracked::Tracked;
 use crate::nft::actual::Difference;
 use crate::nft::{Feature, NftError};
@@ -112,7 +113,8 @@ impl Controller {
         }
     }
 
-    /// Handles one event. The caller performs the actions in order. If the last one is a request, its result must be the next event.
+    /// Handles one event. The caller performs the actions in order. If the last one is a request, its result must be the next event,
+    /// except for [`Action::Audit`].
     pub(super) fn step(&mut self, event: Event, now: Now) -> Vec<Action> {
         match event {
             Event::Started | Event::Timer(Timer::Audit) => self.audit(now),
@@ -124,7 +126,10 @@ impl Controller {
             Event::LiveTrace(flows) => self.table.edit().set_live_trace(flows),
             Event::LearnerChanged => self.table.mark_stale(),
             Event::AddressesChanged => self.record_revision(SAVE_DELAY),
-            Event::ModuleArrived => self.enforce_with_options(|_| {}),
+            Event::ModuleArrived => {
+                info!("the kernel now has a module that was missing");
+                self.enforce_with_options(|_| {});
+            }
             Event::ForeignChange(changed_by) => {
                 self.drift.add_process(changed_by);
                 self.actions.push(Action::Pause(self.drift.pause(now.instant())));
@@ -157,6 +162,7 @@ impl Controller {
                 self.calculate(now);
             }
             Event::Bans(Err(error)) => {
+                // The batch ends without a calculation, and the next one tries again.
                 self.calculation.take_save_delay();
                 self.report(Finding::Failed(error.to_string()));
             }
@@ -200,7 +206,7 @@ impl Controller {
     }
 
     fn on_input(&mut self, input: Input) {
-        self.calculation.count_input(&input);
+        self.calculation.note_input(&input);
 
         match input {
             Input::Updates { updates, trials, .. } => {

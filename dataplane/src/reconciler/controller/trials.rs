@@ -110,11 +110,8 @@ impl Trials {
     pub(super) fn start(&mut self, has_stored_policy: bool, now: Now) -> Option<Trial> {
         let trial = self.waiting.take()?;
         if !has_stored_policy {
-            self.set_report(
-                trial.name,
-                TrialState::Refused,
-                "this host has not received the stored policy yet",
-            );
+            let reason = "this host has not received the stored policy yet";
+            self.set_report(trial.name, TrialState::Refused, reason);
             return None;
         }
 
