@@ -1,6 +1,9 @@
 //! Tests of the control loop with a kernel in memory.
 
+mod random;
 mod saved_ruleset;
+mod scripts;
+mod simulation;
 mod trials;
 
 use std::collections::BTreeMap;
