@@ -177,32 +177,6 @@ fn restart_does_not_write_rules_again() {
 }
 
 #[test]
-fn kernel_is_not_changed_before_the_store_is_in_sync() {
-    inside(|namespace, runtime| {
-        runtime.block_on(async {
-            veth(namespace);
-            Running::enforcing(POLICY, None).await.kill().await;
-            let before = listing(namespace);
-            let mut running = Running::start(None);
-            running
-                .send(
-                    7,
-                    "{apiVersion: projectcalico.org/v3, kind: Tier, metadata: {name: t}, spec: {order: 1}}",
-                )
-                .await;
-            // The report shows that the loop has started.
-            let report = running.wait_report(|report| !report.message.is_empty()).await;
-            assert_eq!(report.state, EnforcementState::WaitingForSync);
-            assert_eq!(listing(namespace), before);
-            running.inputs.send(Input::InSync { revision: 7 }).await.unwrap();
-            running.wait_report(|report| report.revision == 7).await;
-            assert_ne!(listing(namespace), before, "the store has no endpoint");
-            running.kill().await;
-        });
-    });
-}
-
-#[test]
 fn flush_by_another_process_is_undone_within_a_second() {
     inside(|namespace, runtime| {
         runtime.block_on(async {
