@@ -11,29 +11,25 @@ use tracing::debug;
 use crate::nft::rule_label::words;
 use crate::nft::ruleset::SOURCES_MAX;
 use crate::nft::{Expr, Nft, RuleLabel, Ruleset};
-use crate::reconciler::control_loop::ControlLoop;
+use crate::reconciler::enforcer::Enforcer;
+use crate::report::Reporter;
 use crate::rule_renderer::names;
 
 /// Upper limit for the policies in the report, whose size is limited.
 const REPORTED_MAX: usize = 16;
 
-impl<N: Nft> ControlLoop<N> {
-    pub(super) fn check_limits(&mut self) {
-        let Some(wanted) = &self.wanted else { return };
-        let names = wanted.ruleset.sets.range(names::FULL_LIMIT.to_owned()..).map(|(name, _)| name.as_str());
-        let mut filled = BTreeSet::new();
-        for name in names.take_while(|name| name.starts_with(names::FULL_LIMIT)) {
-            match self.enforcer.has_members(name) {
-                Ok(true) => {
-                    filled.insert(name);
-                }
-                Ok(false) => {}
-                Err(error) => return debug!("cannot read whether a limit is full: {error}"),
-            }
+pub(super) fn check(ruleset: &Ruleset, enforcer: &mut Enforcer<impl Nft>, reporter: &mut Reporter) {
+    let names = ruleset.sets.range(names::FULL_LIMIT.to_owned()..).map(|(name, _)| name.as_str());
+    let mut filled = BTreeSet::new();
+    for name in names.take_while(|name| name.starts_with(names::FULL_LIMIT)) {
+        match enforcer.has_members(name) {
+            Ok(has_members) => filled.extend(has_members.then_some(name)),
+            Err(error) => return debug!("cannot read whether a limit is full: {error}"),
         }
-        let policies = policies_with(&wanted.ruleset, &filled);
-        self.reporter.full_limits(policies.iter().take(REPORTED_MAX).map(|policy| gap(policy)).collect());
     }
+
+    let policies = policies_with(ruleset, &filled);
+    reporter.full_limits(policies.iter().take(REPORTED_MAX).map(|policy| gap(policy)).collect());
 }
 
 /// The policies and profiles whose limits fill these sets.

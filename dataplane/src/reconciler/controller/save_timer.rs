@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The delay before a changed ruleset is saved, so that many changes cost one write.
-pub(super) const SAVE_DELAY: Duration = Duration::from_secs(2);
+pub(crate) const SAVE_DELAY: Duration = Duration::from_secs(2);
 /// The same if only the timed bans of a replica have changed.
 pub(super) const BAN_SAVE_DELAY: Duration = Duration::from_secs(60);
 
