@@ -22,19 +22,18 @@ help:
 	@echo 'make package  build the Debian package, the RPM and a tarball in dist/ (ARCH=arm64 for ARM)'
 	@echo 'make bench    compare the speed with ufw, firewalld, etcd, Kubernetes and nft (about two hours)'
 	@echo 'make clean    delete everything that was built'
-	@echo 'CONTRIBUTING.md lists the targets for developers.'
+	@echo 'tests/README.md lists the targets for developers.'
 
-# With an example, cargo gives the dependencies the features that they have in tests. So `make test` reuses all of this build.
+# All targets share this debug build. The feature `dev` is described in appliance/server/Cargo.toml.
 build: setup
-	cargo build --bin appliance --example one_element
+	cargo build --bin appliance --features dev
 
-# The node would warn that the seed of the tests is not a setting.
 run: build
 	@mkdir -p $(RUN_DIR)
-	@env -u APPLIANCE_SEED sh tests/run $(RUN_DIR) target/debug/appliance $(ROOT)
+	@images/run $(RUN_DIR) target/debug/appliance $(ROOT)
 
 package:
-	@tests/setup package $(ARCH)
+	@images/setup package $(ARCH)
 	images/package $(ARCH)
 
 image: package
@@ -56,6 +55,7 @@ test: setup-test
 	@mkdir -p $(FUZZ_SEEDS)
 	@$(SCHEDULE)
 
+# It leaves out the tests in virtual machines, `test-platforms` and `test-boot`, which take hours.
 test-all: test test-long test-web test-ansible test-docker test-kubernetes test-interop test-older-releases test-fuzz
 
 test-long: setup-test
@@ -157,13 +157,14 @@ check:
 	target/tools/lint/bin/python -m mypy --strict --cache-dir target/mypy docs/examples/*.py tests/demo/*.py
 	target/tools/lint/bin/python -m mypy --strict --cache-dir target/mypy tests/schedule/__main__.py
 	target/tools/lint/bin/python -m mypy --strict --cache-dir target/mypy tests/kubernetes/*.py
-	shellcheck -x .ci/run .ci/cache tests/setup tests/firewalls tests/platforms tests/schedule/isolate tests/scriptlets tests/fuzz/* tests/data/releases/generate tests/web/run tests/boot/*
+	shellcheck -x .ci/run .ci/cache tests/setup tests/features tests/firewalls tests/platforms tests/schedule/isolate tests/scriptlets tests/fuzz/* tests/data/releases/generate tests/web/run tests/boot/*
 	shellcheck -x tests/it/docs/bin/* tests/demo/run tests/demo/*.sh tests/demo/bin/on tests/demo/bin/connect
 	perl -c tests/demo/bin/serve
 	shellcheck -x tests/ansible/run tests/ansible/host tests/ansible/systemctl tests/docker/* tests/kubernetes/run tests/kubernetes/sandbox
-	shellcheck -x images/package images/image images/check-release images/*.sh images/container/nft images/debian/p* images/rpm/p*
+	shellcheck -x images/setup images/run images/package images/image images/check-release images/*.sh images/container/nft images/debian/p* images/rpm/p*
 	shellcheck -x .github/prepare cli/testdata/views/record cli/testdata/views/situations.sh
 	target/tools/actionlint
+	tests/features
 	cargo clippy --workspace --all-targets -- -D warnings
 	cargo clippy --workspace --test '*' -- -D warnings
 	RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --document-private-items
@@ -180,7 +181,7 @@ deny:
 	PATH="$$PATH:$(CURDIR)/target/tools/bin" cargo deny check
 
 setup:
-	@tests/setup run
+	@images/setup
 
 # The unpacked firewalls fit only to the packages that the host has at that time, so they come last.
 setup-test:

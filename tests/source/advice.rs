@@ -105,5 +105,5 @@ fn reaches_users(path: &Path) -> bool {
     let is_shipped =
         has_part(&["src"]) || ["docs", "images", "README.md"].iter().any(|top| path.starts_with(top));
 
-    path == Path::new("tests/run") || (is_shipped && !has_part(&["tests", "tests.rs", "design"]))
+    is_shipped && !has_part(&["tests", "tests.rs", "design"])
 }
