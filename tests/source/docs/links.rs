@@ -1,4 +1,4 @@
-//! Checks that relative links lead to a file, and to a heading in it.
+//! Checks that relative links lead to a file, and to a heading in it, and that the paths in the pages for developers exist.
 
 use std::path::{Component, Path, PathBuf};
 
@@ -7,10 +7,23 @@ use appliance_tests::tree::root;
 
 const SUMMARY: &str = "docs/SUMMARY.md";
 
+/// A text in backticks that begins with one of these folders is a path in the repository.
+const TOP_FOLDERS: [&str; 9] = [
+    "appliance/",
+    "cli/",
+    "consensus/",
+    "dataplane/",
+    "docs/",
+    "images/",
+    "resources/",
+    "storage/",
+    "tests/",
+];
+
 #[test]
 fn links_lead_to_files_and_headings() {
     let mut broken = Vec::new();
-    for page in pages() {
+    for page in pages().into_iter().chain(developer_pages()) {
         for link in links(&page) {
             if let Err(reason) = check(&page.path, &link) {
                 broken.push(format!("{}: {link}: {reason}", page.path.display()));
@@ -18,6 +31,21 @@ fn links_lead_to_files_and_headings() {
         }
     }
     assert!(broken.is_empty(), "broken links:\n{}", broken.join("\n"));
+}
+
+#[test]
+fn pages_for_developers_name_only_paths_that_exist() {
+    let mut missing = Vec::new();
+    for page in developer_pages() {
+        let quoted = page.text.lines().flat_map(|line| line.split('`').skip(1).step_by(2));
+        let first_words = quoted.filter_map(|text| text.split(' ').next());
+        let paths = first_words.filter(|word| TOP_FOLDERS.iter().any(|folder| word.starts_with(folder)));
+
+        for path in paths.filter(|path| !root().join(path).exists()) {
+            missing.push(format!("{}: {path}", page.path.display()));
+        }
+    }
+    assert!(missing.is_empty(), "these paths do not exist:\n{}", missing.join("\n"));
 }
 
 /// The site contains only the pages of the summary.
@@ -29,6 +57,13 @@ fn summary_has_every_page_once() {
     let mut existing = markdown_files(Path::new("docs"));
     existing.retain(|path| path != Path::new(SUMMARY));
     assert_eq!(listed, existing);
+}
+
+fn developer_pages() -> Vec<Page> {
+    let mut paths = markdown_files(Path::new("docs/design"));
+    paths.extend(["ARCHITECTURE.md", "CONTRIBUTING.md", "tests/README.md"].map(PathBuf::from));
+
+    paths.into_iter().map(|path| Page { text: read(&path), path }).collect()
 }
 
 /// The targets of all links outside of code.
