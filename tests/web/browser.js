@@ -1,4 +1,4 @@
-// The page in Debian's Chromium.
+// The page in Debian's headless shell of Chromium.
 
 const assert = require('node:assert/strict');
 const { setTimeout: sleep } = require('node:timers/promises');
@@ -12,6 +12,9 @@ const LOOKS = [360, 1280].flatMap(width => ['light', 'dark'].map(colorScheme => 
 
 const TIMEOUT_MS = 60_000;
 
+/** The full Chromium also draws a window with its own pages around ours, even without a screen, and needs three times the CPU to start. */
+const CHROMIUM = '/usr/bin/chromium-headless-shell';
+
 /** @type {import('playwright-core').Browser[]} */
 const browsers = [];
 
@@ -19,12 +22,11 @@ const browsers = [];
  * Opens the page. Its `problems` are errors of scripts, violations of its security policy, and requests to other servers.
  * A page with its own `prepare` can get altered responses, so these are not recorded.
  *
- * Each page has its own Chromium. The pages of one process share the compositor, and one of them has got no further frame after another
- * had closed. A click waits for two frames, so it never happened.
+ * Each page has its own browser, so that no page can hold up the frames of another. A click waits for two frames.
  */
 async function open(url, prepare = record) {
   // Without the flag, Chromium would emulate a graphics card.
-  const browser = await chromium.launch({ executablePath: '/usr/bin/chromium', args: ['--disable-gpu'] });
+  const browser = await chromium.launch({ executablePath: CHROMIUM, args: ['--disable-gpu'] });
   browsers.push(browser);
 
   const page = await browser.newPage({ viewport: { width: 1280, height: 800 }, reducedMotion: 'reduce' });
@@ -79,8 +81,18 @@ const skipTime = (page, seconds) =>
     performance.now = () => now() + milliseconds;
   }, seconds * 1000);
 
-/** Runs after each test, because the dialog of a failed test would block all later tests. */
 const closeDialog = page => page.locator('dialog').evaluate(dialog => dialog.close());
+
+/** Runs after each test, so that it leaves no problem to the following ones. */
+async function finishTest(page) {
+  // The dialog of a failed test would block all later tests.
+  await closeDialog(page);
+
+  // Without frames, only the next click would fail, which can be many tests after the cause.
+  const frame = page.evaluate(() => new Promise(resolve => requestAnimationFrame(() => resolve(true))));
+  const hasFrame = await Promise.race([frame, sleep(TIMEOUT_MS, false, { ref: false })]);
+  assert.ok(hasFrame, 'Chromium has stopped drawing frames in this test or before it; DEBUG=pw:browser shows its log');
+}
 
 /** Waits until the view is drawn with a new filter, which its command in the bottom line shows. */
 const waitForCommand = (page, hasText) => page.locator('#command', { hasText }).waitFor({ state: 'attached' });
@@ -153,4 +165,4 @@ const withFleet = (count, silentCount = 0) => async page => {
   });
 };
 
-module.exports = { LOOKS, VIEWS, checkLooks, close, closeAll, closeDialog, open, setLook, show, skipTime, waitForCommand, withFleet };
+module.exports = { LOOKS, VIEWS, checkLooks, close, closeAll, closeDialog, finishTest, open, setLook, show, skipTime, waitForCommand, withFleet };

@@ -4,7 +4,7 @@ const assert = require('node:assert/strict');
 const { execFileSync } = require('node:child_process');
 const { after, afterEach, before, describe, it } = require('node:test');
 
-const { checkLooks, close, closeAll, closeDialog, open, setLook, show, waitForCommand } = require('./browser.js');
+const { checkLooks, close, closeAll, finishTest, open, setLook, show, waitForCommand } = require('./browser.js');
 const { Cluster, HOSTS, eventually } = require('./cluster.js');
 
 let cluster, url, page;
@@ -61,7 +61,7 @@ describe('changes on the page', () => {
     cluster?.stop();
   });
 
-  afterEach(() => closeDialog(page));
+  afterEach(() => finishTest(page));
 
   it('lets a viewer change nothing', async () => {
     const viewer = await open(await cluster.dashboard('viewer'));

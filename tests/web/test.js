@@ -4,7 +4,7 @@ const assert = require('node:assert/strict');
 const { get } = require('node:http');
 const { after, afterEach, before, describe, it } = require('node:test');
 
-const { VIEWS, checkLooks, close, closeAll, closeDialog, open, show, skipTime, waitForCommand, withFleet } = require('./browser.js');
+const { VIEWS, checkLooks, close, closeAll, finishTest, open, show, skipTime, waitForCommand, withFleet } = require('./browser.js');
 const { Cluster, HOSTS, deny, eventually } = require('./cluster.js');
 
 const ACCESS = 'Who can reach what';
@@ -31,7 +31,7 @@ describe('the page', () => {
     cluster?.stop();
   });
 
-  afterEach(() => closeDialog(page));
+  afterEach(() => finishTest(page));
 
   it('says that a new cluster is open', async () => {
     await sees('No host is protected yet');
