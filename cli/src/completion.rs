@@ -9,15 +9,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use appliance_planner::text::quoted;
+use appliance_protocol::queries::exposure::ExposureRequest;
 use appliance_resources::Kind;
 use clap::{ArgMatches, Command, CommandFactory, FromArgMatches};
 use clap_complete::CompleteEnv;
 use clap_complete::engine::{ArgValueCompleter, CompletionCandidate};
 use clap_complete::env::Shells;
-use serde_json::json;
 
 use crate::args::{Calicoctl, ConnectionFlags};
-use crate::client::route::Query;
 use crate::client::{Client, ClientOptions};
 use crate::config;
 use crate::console::Console;
@@ -173,11 +172,8 @@ impl Topic {
             }
             Topic::Lists => {
                 // This response names the lists without their addresses, which can be a million.
-                let status = client.query(Query::Exposures, "", &json!({"spec": {}})).await?;
-                object::array(&status, "/status/lists")
-                    .iter()
-                    .map(|list| object::text(list, "/name"))
-                    .collect()
+                let status = client.query(&ExposureRequest::default()).await?;
+                status.lists.into_iter().map(|list| list.name).collect()
             }
             Topic::Services => Vec::new(),
         })

@@ -5,6 +5,19 @@ use serde_json::Value;
 
 use crate::error::ClientError;
 
+pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ClientError> {
+    serde_json::from_slice(body).map_err(invalid)
+}
+
+/// Reads JSON that is parsed already. It goes through text, because serde compiles the code of a type again for each kind of source.
 pub(crate) fn decode<T: DeserializeOwned>(response: &Value) -> Result<T, ClientError> {
-    T::deserialize(response).map_err(|error| ClientError::InvalidResponse(error.to_string()))
+    parse(&text(response)?)
+}
+
+fn text(response: &Value) -> Result<Vec<u8>, ClientError> {
+    serde_json::to_vec(response).map_err(invalid)
+}
+
+pub(crate) fn invalid(error: serde_json::Error) -> ClientError {
+    ClientError::InvalidResponse(error.to_string())
 }

@@ -2,9 +2,6 @@
 
 use std::path::Path;
 
-use appliance_resources::command::PATH;
-use serde_json::json;
-
 use super::file::Entry;
 use crate::client::{Client, ClientOptions};
 use crate::config::Connection;
@@ -41,7 +38,7 @@ async fn create_command(socket: &Path, entry: &Entry) -> Result<(), ClientError>
     let checked = gate::for_blocks(&entry.spec);
     let checked =
         checked.ok_or_else(|| ClientError::Local("only a block or an unblock can be queued".into()))?;
-    client.create(&checked, PATH, &json!({"spec": entry.spec})).await?;
+    client.write(&checked, &entry.spec).await?;
     Ok(())
 }
 

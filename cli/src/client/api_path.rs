@@ -1,12 +1,8 @@
 //! The API paths of objects and collections.
 
-use std::fmt;
-
+use appliance_protocol::path::encode_segment;
+pub(crate) use appliance_protocol::path::with_query;
 use appliance_resources::{Kind, ResourceKey};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-
-/// Encodes everything in a path segment except letters, digits and `-._~`.
-const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// The path of an object.
 pub(crate) fn object_path(key: &ResourceKey) -> String {
@@ -25,21 +21,6 @@ pub(crate) fn collection_path(kind: Kind, namespace: Option<&str>) -> String {
         Some(namespace) => format!("{group}/namespaces/{}/{}", encode_segment(namespace), kind.plural()),
         None => format!("{group}/{}", kind.plural()),
     }
-}
-
-/// Appends the query parameters that have a value.
-pub(crate) fn with_query(path: &str, parameters: &[(&str, Option<&str>)]) -> String {
-    let mut query = form_urlencoded::Serializer::new(String::new());
-    query.extend_pairs(parameters.iter().filter_map(|(name, value)| value.map(|value| (name, value))));
-    match query.finish() {
-        query if query.is_empty() => path.to_string(),
-        query => format!("{path}?{query}"),
-    }
-}
-
-/// Encodes one segment of a path.
-pub(crate) fn encode_segment(text: &str) -> impl fmt::Display + '_ {
-    utf8_percent_encode(text, SEGMENT)
 }
 
 #[cfg(test)]

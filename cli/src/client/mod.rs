@@ -1,6 +1,6 @@
 //! The HTTP client for the API of a cluster: over the Unix socket of a node, or over TLS to one of several servers.
 //!
-//! `requests` has the requests with a body, and `route` says which of them need the permit of the gate. `api_path` builds the paths,
+//! `requests` has the requests with a body, and `route` the permit of the gate that some of them need. `api_path` builds the paths,
 //! `transport` opens connections, `retry` decides whether a request is sent again, and `response`
 //! reads the result. `events` and `download` read the two long responses: watches and snapshots.
 //!
@@ -38,7 +38,6 @@ use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, StatusCode, header};
 use http_body_util::Full;
 use hyper::body::Incoming;
-use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::sync::Mutex;
 
@@ -48,6 +47,7 @@ use crate::console::progress::Progress;
 use crate::console::{Console, Warnings};
 use crate::error::{ApiError, ClientError};
 use crate::output::printable;
+use crate::response::parse;
 
 pub(crate) use events::EventStream;
 use idle::IdleConnection;
@@ -136,12 +136,12 @@ impl Client {
 
     /// GETs an object or a list.
     pub(crate) async fn get(&self, path: &str) -> Result<Value, ClientError> {
-        self.request(Method::GET, path, None, Repeat::Allowed).await
+        parse(&self.request(Method::GET, path, None, Repeat::Allowed).await?)
     }
 
     /// GETs an object from the first server that returns one. Each server is asked once.
     pub(crate) async fn get_without_retry(&self, path: &str) -> Result<Value, ClientError> {
-        self.attempt(Method::GET, path, None, Retry::once_each(self.transport.servers())).await
+        parse(&self.attempt(Method::GET, path, None, Retry::once_each(self.transport.servers())).await?)
     }
 
     /// Discards the warnings of some requests. A command that only looks up names must not warn that it has read the stored policy.
@@ -297,7 +297,7 @@ impl Client {
                 Err(error) => return Err(error),
             };
             let is_unavailable = response.status() == StatusCode::SERVICE_UNAVAILABLE;
-            let (_, result) = read_response::<Value>(response).await?;
+            let (_, result) = read_response(response).await?;
             last_error =
                 result.err().unwrap_or(ClientError::InvalidResponse("the stream was not opened".to_string()));
             if !is_unavailable {
@@ -308,13 +308,13 @@ impl Client {
         Err(last_error)
     }
 
-    async fn attempt<T: DeserializeOwned>(
+    async fn attempt(
         &self,
         method: Method,
         path: &str,
         body: Option<&Value>,
         mut retry: Retry,
-    ) -> Result<T, ClientError> {
+    ) -> Result<Bytes, ClientError> {
         let id = (method != Method::GET).then(request_id).transpose()?;
         let outgoing = OutgoingRequest { method, path, body, id };
         let activity = self.progress.begin("");

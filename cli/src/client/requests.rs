@@ -1,15 +1,22 @@
-//! The requests with a body. Those that can change the rules of a host need a [`Permit`].
+//! The requests with a body: those that `appliance_protocol` declares, and the writes of single objects.
+//!
+//! A request that can change the rules of a host needs a [`Permit`]. The generic methods only encode and decode, so that the code that
+//! sends a request is compiled once.
 
-use appliance_resources::{Kind, ResourceKey};
+use appliance_protocol::path::strict;
+use appliance_protocol::request::{Administration, Encoded, Query, Request, Write, delete_options};
+use appliance_protocol::trial::DecisionRequest;
+use appliance_resources::ResourceKey;
+use bytes::Bytes;
 use http::Method;
-use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::Client;
-use super::api_path::{object_path, with_query};
+use super::api_path::{collection_of, object_path};
 use super::retry::Retry;
-use super::route::{Admin, Permit, Query};
+use super::route::Permit;
 use crate::error::ClientError;
+use crate::response::{invalid, parse};
 
 /// Whether a request whose outcome is unknown may be sent to another server.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -19,106 +26,109 @@ pub(crate) enum Repeat {
 }
 
 impl Client {
-    /// Asks the node a question.
-    pub(crate) async fn query(
+    /// Asks the node a query.
+    pub(crate) async fn query<R: Request<Class = Query>>(
         &self,
-        query: Query,
-        parameters: &str,
-        body: &Value,
-    ) -> Result<Value, ClientError> {
-        self.query_as(query, parameters, body).await
-    }
-
-    /// The same for a long response, which is read much faster without a [`Value`].
-    pub(crate) async fn query_as<T: DeserializeOwned>(
-        &self,
-        query: Query,
-        parameters: &str,
-        body: &Value,
-    ) -> Result<T, ClientError> {
-        self.request(Method::POST, &query.path(parameters), Some(body), Repeat::Allowed).await
+        request: &R,
+    ) -> Result<R::Response, ClientError> {
+        R::decode(&self.send(request.encode(), Repeat::Allowed).await?).map_err(invalid)
     }
 
     /// Changes the cluster in a way that leaves the rules alone.
-    pub(crate) async fn administer(&self, request: Admin<'_>, body: &Value) -> Result<Value, ClientError> {
-        let (method, path) = request.method_and_path();
-        self.change_cluster(method, &path, body).await
+    pub(crate) async fn administer<R: Request<Class = Administration>>(
+        &self,
+        request: &R,
+    ) -> Result<R::Response, ClientError> {
+        R::decode(&self.change_cluster(request.encode()).await?).map_err(invalid)
     }
 
-    /// POSTs a new object, a command or a transaction, or a request below `/cluster/`.
+    /// Sends a request that can change the rules, such as a Command, a transaction or the removal of a member.
+    pub(crate) async fn write<R: Request<Class = Write>>(
+        &self,
+        permit: &dyn Permit,
+        request: &R,
+    ) -> Result<R::Response, ClientError> {
+        R::decode(&self.send_write(permit, request.encode()).await?).map_err(invalid)
+    }
+
+    /// Stores a new object.
     pub(crate) async fn create(
         &self,
         permit: &dyn Permit,
-        path: &str,
-        body: &Value,
+        key: &ResourceKey,
+        object: &Value,
     ) -> Result<Value, ClientError> {
-        match (is_administration(path), permit.is_dry_run()) {
-            (true, false) => self.change_cluster(Method::POST, path, body).await,
-            (true, true) => self.change_cluster(Method::POST, path, &with_dry_run(body, true.into())).await,
-            (false, _) => {
-                self.request(Method::POST, &marked(path, permit), Some(body), Repeat::Allowed).await
-            }
-        }
+        let path = marked(&strict(&collection_of(key)), permit);
+        parse(&self.request(Method::POST, &path, Some(object), Repeat::Allowed).await?)
     }
 
-    /// PUTs an object in place of the stored one.
+    /// Stores an object in place of the existing one.
     pub(crate) async fn replace(
         &self,
         permit: &dyn Permit,
-        path: &str,
+        key: &ResourceKey,
         object: &Value,
     ) -> Result<Value, ClientError> {
-        self.request(Method::PUT, &marked(path, permit), Some(object), Repeat::Allowed).await
+        let path = marked(&strict(&object_path(key)), permit);
+        parse(&self.request(Method::PUT, &path, Some(object), Repeat::Allowed).await?)
     }
 
-    /// DELETEs an object or a member. The options contain the preconditions.
+    /// Deletes an object, if it has this version.
     pub(crate) async fn delete(
         &self,
         permit: &dyn Permit,
-        path: &str,
-        options: &Value,
+        key: &ResourceKey,
+        version: Option<&str>,
     ) -> Result<Value, ClientError> {
-        match (is_administration(path), permit.is_dry_run()) {
-            (true, false) => self.change_cluster(Method::DELETE, path, options).await,
-            (true, true) => Err(ClientError::Local("this request has no dry run".into())),
-            (false, false) => self.request(Method::DELETE, path, Some(options), Repeat::Allowed).await,
-            (false, true) => {
-                let options = with_dry_run(options, json!(["All"]));
-                self.request(Method::DELETE, path, Some(&options), Repeat::Allowed).await
-            }
-        }
+        let options = delete_options(version, permit.is_dry_run());
+        parse(&self.request(Method::DELETE, &object_path(key), Some(&options), Repeat::Allowed).await?)
     }
 
-    /// Confirms or aborts a trial. Its change has passed the gate when it began.
+    /// Confirms or aborts a trial. This needs no permit, because the change has passed the gate when the trial began.
     pub(crate) async fn decide_trial(
         &self,
-        name: &str,
-        is_quiet: bool,
-        patch: &Value,
+        request: &DecisionRequest<'_>,
         repeat: Repeat,
     ) -> Result<Value, ClientError> {
-        let trial = object_path(&ResourceKey::global(Kind::Trial, name));
-        let path = with_query(&trial, &[("quiet", is_quiet.then_some("true"))]);
+        parse(&self.send(request.encode(), repeat).await?)
+    }
 
-        self.request(Method::PATCH, &path, Some(patch), repeat).await
+    /// Marks the request as a dry run if the permit allows no more. The admin API has that mark in the body.
+    async fn send_write(&self, permit: &dyn Permit, mut request: Encoded) -> Result<Bytes, ClientError> {
+        if !is_administration(&request.path) {
+            request.path = marked(&request.path, permit);
+            return self.send(request, Repeat::Allowed).await;
+        }
+
+        if permit.is_dry_run() {
+            if request.method == Method::DELETE {
+                return Err(ClientError::Local("this request has no dry run".into()));
+            }
+            request.body["dryRun"] = true.into();
+        }
+        self.change_cluster(request).await
     }
 
     /// The writes below `/cluster/` have no request id, no difference and no revision.
-    async fn change_cluster(&self, method: Method, path: &str, body: &Value) -> Result<Value, ClientError> {
-        let response = self.request(method, path, Some(body), Repeat::Never).await?;
+    async fn change_cluster(&self, request: Encoded) -> Result<Bytes, ClientError> {
+        let response = self.send(request, Repeat::Never).await?;
 
         self.outcome.record().changed = true;
         Ok(response)
     }
 
-    /// Sends a request, with the retries that are safe for it.
-    pub(super) async fn request<T: DeserializeOwned>(
+    async fn send(&self, request: Encoded, repeat: Repeat) -> Result<Bytes, ClientError> {
+        self.request(request.method, &request.path, Some(&request.body), repeat).await
+    }
+
+    /// Sends a request, with the retries that are safe for it. Returns the body of the response.
+    pub(super) async fn request(
         &self,
         method: Method,
         path: &str,
         body: Option<&Value>,
         repeat: Repeat,
-    ) -> Result<T, ClientError> {
+    ) -> Result<Bytes, ClientError> {
         let retry = Retry::new(self.transport.servers(), repeat == Repeat::Allowed);
 
         // This future is large, and would be a part of the future of every caller.
@@ -137,10 +147,4 @@ fn marked(path: &str, permit: &dyn Permit) -> String {
         (true, false) => format!("{path}?dryRun=All"),
         (true, true) => format!("{path}&dryRun=All"),
     }
-}
-
-fn with_dry_run(body: &Value, value: Value) -> Value {
-    let mut body = body.clone();
-    body["dryRun"] = value;
-    body
 }

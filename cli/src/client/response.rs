@@ -6,7 +6,6 @@ use bytes::Bytes;
 use http::{Method, Response, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
-use serde::de::DeserializeOwned;
 
 use super::retry::Attempt;
 use crate::error::{ApiError, ClientError};
@@ -25,10 +24,7 @@ pub(super) fn connection_error(method: &Method, reason: String) -> ClientError {
     }
 }
 
-pub(super) async fn read_response_in_time<T: DeserializeOwned>(
-    response: Response<Incoming>,
-    method: &Method,
-) -> Attempt<T> {
+pub(super) async fn read_response_in_time(response: Response<Incoming>, method: &Method) -> Attempt {
     let outcome = tokio::time::timeout(RESPONSE_TIMEOUT, read_response(response)).await;
     match outcome.unwrap_or(Err(ClientError::ConnectionLost("the response did not end in time".to_string())))
     {
@@ -38,10 +34,10 @@ pub(super) async fn read_response_in_time<T: DeserializeOwned>(
     }
 }
 
-/// Reads the body of a response: the object, or the error and the pause that the node asks for.
-pub(super) async fn read_response<T: DeserializeOwned>(
+/// Reads the body of a response. A failure gives the error and the pause that the node asks for.
+pub(super) async fn read_response(
     response: Response<Incoming>,
-) -> Result<(Option<Duration>, Result<T, ClientError>), ClientError> {
+) -> Result<(Option<Duration>, Result<Bytes, ClientError>), ClientError> {
     let status = response.status();
     let retry_after = retry_after(&response);
     let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX);
@@ -49,8 +45,7 @@ pub(super) async fn read_response<T: DeserializeOwned>(
         body.collect().await.map_err(|error| ClientError::ConnectionLost(error.to_string()))?.to_bytes();
 
     if status.is_success() {
-        let parsed = serde_json::from_slice(&bytes);
-        return Ok((None, parsed.map_err(|error| ClientError::InvalidResponse(error.to_string()))));
+        return Ok((None, Ok(bytes)));
     }
     let api = ApiError::from_status(status.as_u16(), &serde_json::from_slice(&bytes).unwrap_or_default());
     Ok((retry_after, Err(ClientError::Api(Box::new(api)))))

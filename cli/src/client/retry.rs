@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use appliance_resources::FailureCause;
-use serde_json::Value;
+use bytes::Bytes;
 
 use crate::error::ClientError;
 
@@ -25,9 +25,9 @@ const UNKNOWN_OUTCOME_PAUSE: Duration = Duration::from_millis(500);
 
 /// The result of one attempt.
 #[derive(Debug)]
-pub(super) enum Attempt<T = Value> {
+pub(super) enum Attempt {
     /// A response, or an error that another attempt would only repeat.
-    Final(Result<T, ClientError>),
+    Final(Result<Bytes, ClientError>),
     /// The server changed nothing and asks for a pause.
     Unavailable(Duration, ClientError),
     /// A write that may have taken effect, or a read without a response.
@@ -36,21 +36,21 @@ pub(super) enum Attempt<T = Value> {
 
 /// What to do next.
 #[derive(Debug)]
-pub(super) enum Decision<T> {
-    Done(Result<T, ClientError>),
+pub(super) enum Decision {
+    Done(Result<Bytes, ClientError>),
     /// Send the request to the next server after a pause.
     NextServer(Duration),
     /// Send the request to the same server after a pause.
     SameServer(Duration),
 }
 
-impl<T> Attempt<T> {
+impl Attempt {
     /// Classifies a complete response.
     pub(super) fn answered(
         retry_after: Option<Duration>,
-        result: Result<T, ClientError>,
+        result: Result<Bytes, ClientError>,
         is_write: bool,
-    ) -> Attempt<T> {
+    ) -> Attempt {
         match (result, retry_after) {
             (Err(error), Some(pause)) => Attempt::Unavailable(pause.min(RETRY_AFTER_MAX), error),
             (Err(ClientError::Api(api)), None) if is_write && api.code == 504 => {
@@ -61,7 +61,7 @@ impl<T> Attempt<T> {
     }
 
     /// Classifies a request without a complete response.
-    pub(super) fn failed(error: ClientError) -> Attempt<T> {
+    pub(super) fn failed(error: ClientError) -> Attempt {
         match error {
             ClientError::OutcomeUnknown(_) | ClientError::ConnectionLost(_) => Attempt::OutcomeUnknown(error),
             // These errors come after all servers were tried.
@@ -102,7 +102,7 @@ impl Retry {
     }
 
     /// Decides what follows an attempt that took `duration`.
-    pub(super) fn next<T>(&mut self, attempt: Attempt<T>, duration: Duration) -> Decision<T> {
+    pub(super) fn next(&mut self, attempt: Attempt, duration: Duration) -> Decision {
         self.waited += duration;
         let decision = self.decide(attempt, duration);
         if let Decision::NextServer(pause) | Decision::SameServer(pause) = &decision {
@@ -111,7 +111,7 @@ impl Retry {
         decision
     }
 
-    fn decide<T>(&mut self, attempt: Attempt<T>, duration: Duration) -> Decision<T> {
+    fn decide(&mut self, attempt: Attempt, duration: Duration) -> Decision {
         // Another server would begin the tests again.
         if let Attempt::Unavailable(pause, ClientError::Api(api)) = &attempt
             && api.cause == FailureCause::PolicyTestsRunning
@@ -149,8 +149,6 @@ impl Retry {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
     use crate::error::ApiError;
 
@@ -185,7 +183,7 @@ mod tests {
     #[test]
     fn single_server_is_asked_again_only_if_it_changed_nothing() {
         let same = "same server after 1000 ms";
-        check(1, true, vec![unavailable(), Attempt::Final(Ok(json!({})))], &[same, "done"]);
+        check(1, true, vec![unavailable(), Attempt::Final(Ok(Bytes::new()))], &[same, "done"]);
         check(1, true, (0..5).map(|_| unavailable()).collect(), &[same, same, same, same, "status 503"]);
         let mut slow = Retry::new(1, true);
         let half = Duration::from_millis(500);
@@ -212,7 +210,7 @@ mod tests {
         check(2, true, vec![unavailable(), unavailable(), unavailable()], &[at_once, round, at_once]);
         let timeout = || Attempt::answered(None, Err(api(504)), true);
         check(2, true, vec![timeout(), Attempt::Final(Err(api(409)))], &[at_once, "status 409"]);
-        check(2, true, vec![lost(), Attempt::Final(Ok(json!({})))], &[at_once, "done"]);
+        check(2, true, vec![lost(), Attempt::Final(Ok(Bytes::new()))], &[at_once, "done"]);
     }
 
     #[test]
@@ -232,7 +230,7 @@ mod tests {
         retry.next(lost(), Duration::ZERO);
         let gone = ClientError::SocketMissing("/x".into());
         assert!(matches!(
-            retry.next::<Value>(Attempt::Final(Err(gone)), Duration::ZERO),
+            retry.next(Attempt::Final(Err(gone)), Duration::ZERO),
             Decision::Done(Err(ClientError::OutcomeUnknown(_)))
         ));
     }

@@ -10,7 +10,7 @@ use similar::TextDiff;
 
 use crate::args::Diff;
 use crate::client::Client;
-use crate::client::api_path::{collection_of, collection_path, object_path};
+use crate::client::api_path::{collection_path, object_path};
 use crate::client::route::DryRunOnly;
 use crate::commands::past;
 use crate::commands::prune;
@@ -22,7 +22,6 @@ use crate::object;
 use crate::write::change::Change;
 use crate::write::plan::PlanRequest;
 use crate::write::writer::check_name;
-use crate::write::writer::strict;
 
 /// After this time, the difference is still correct but may be longer than necessary.
 pub(crate) const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
@@ -156,11 +155,11 @@ async fn difference(
     let (live, after) = match client.get(&object_path(target)).await {
         Ok(live) => {
             let object = object::merge_into_stored(&live, &wanted);
-            let after = client.replace(&DryRunOnly, &strict(&object_path(target)), &object).await?;
+            let after = client.replace(&DryRunOnly, target, &object).await?;
             (Some(live), after)
         }
         Err(error) if error.is_not_found(target) => {
-            let created = client.create(&DryRunOnly, &strict(&collection_of(target)), &wanted).await;
+            let created = client.create(&DryRunOnly, target, &wanted).await;
             (None, created.or_else(|error| in_new_tier(manifest, all, &error).ok_or(error))?)
         }
         Err(error) => return Err(error),

@@ -1,15 +1,13 @@
 //! Reads the stored objects that the commands build on.
 
+use appliance_protocol::request::{Query, Request};
 use appliance_resources::nat::NatPolicies;
 use appliance_resources::protection::endpoint_key;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Unknown};
-use serde::Deserialize;
-use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::client::Client;
 use crate::client::api_path::{collection_path, object_path};
-use crate::client::route::Query;
 use crate::error::ClientError;
 use crate::exit::CommandError;
 
@@ -32,35 +30,22 @@ pub(super) fn items(kind: Kind, mut list: Value) -> Result<Vec<AnyResource>, Com
     items.into_iter().map(|item| decode(kind, item)).collect()
 }
 
-/// Creates an object of a kind that is not stored, and returns its status.
-pub(super) async fn query(
+/// Asks a query for which the node waits for other hosts, and shows that wait.
+pub(super) async fn query<R: Request<Class = Query>>(
     client: &Client,
-    query: Query,
-    parameters: &str,
-    spec: Value,
-) -> Result<Value, CommandError> {
-    query_as(client, query, parameters, spec).await
-}
-
-/// The same with the type of the status.
-pub(super) async fn query_as<T: DeserializeOwned>(
-    client: &Client,
-    query: Query,
-    parameters: &str,
-    spec: Value,
-) -> Result<T, CommandError> {
-    #[derive(Deserialize)]
-    struct Created<T> {
-        status: T,
-    }
-
+    request: &R,
+) -> Result<R::Response, CommandError> {
     let _activity = client.progress().begin("asking the hosts");
 
-    match client.query_as::<Created<T>>(query, parameters, &json!({"spec": spec})).await {
-        Err(ClientError::Api(error)) if error.code == 404 => {
-            Err("the node is too old for this command; upgrade it".into())
+    client.query(request).await.map_err(query_error)
+}
+
+fn query_error(error: ClientError) -> CommandError {
+    match error {
+        ClientError::Api(error) if error.code == 404 => {
+            "the node is too old for this command; upgrade it".into()
         }
-        answer => Ok(answer?.status),
+        error => error.into(),
     }
 }
 

@@ -4,18 +4,15 @@ use std::collections::BTreeMap;
 
 use appliance_analysis::policy_tests::{self, CaseReport};
 use appliance_analysis::tracer::PreparedPolicy;
-use appliance_protocol::queries::test_run::TestRunStatus;
+use appliance_protocol::queries::test_run::TestRunRequest;
 use appliance_resources::ReportedAddresses;
 use appliance_resources::expiry::Time;
-use serde_json::json;
 
 use crate::args::{Test, TestFormat};
-use crate::client::route::Query;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::manifest::{self, Manifest};
 use crate::output::test_report;
-use crate::response::decode;
 use crate::write::writer::check_offline;
 
 pub(crate) async fn run(args: &Test, env: &mut Environment) -> Result<ExitStatus, CommandError> {
@@ -27,8 +24,7 @@ pub(crate) async fn run(args: &Test, env: &mut Environment) -> Result<ExitStatus
         manifest::warn(&manifests, &mut env.console);
         (cases, "the input")
     } else {
-        let answer = env.client()?.query(Query::TestRuns, "", &json!({})).await?;
-        (decode::<TestRunStatus>(&answer["status"])?.cases, "the cluster")
+        (env.client()?.query(&TestRunRequest {}).await?.cases, "the cluster")
     };
     if cases.is_empty() {
         return Err(

@@ -8,16 +8,16 @@ use appliance_planner::ports::Ports;
 use appliance_protocol::OpenEnum;
 use appliance_protocol::enforcement::LagCause;
 use appliance_protocol::queries::trace::received::{LiveTraceStatus, TraceStatus};
+use appliance_protocol::queries::trace::{TraceFlags, TraceRequest};
+use appliance_protocol::request::Request;
 use appliance_resources::packet::live_trace::DURATION_MAX;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::services::protocol_number;
 use appliance_resources::{Message, yaml};
 use serde_json::{Value, json};
-use time::format_description::well_known::Rfc3339;
 
 use crate::args::{Trace, TraceFormat};
 use crate::client::Client;
-use crate::client::route::Query;
 use crate::commands::past;
 use crate::environment::Environment;
 use crate::error::ClientError;
@@ -35,7 +35,7 @@ const PAIRS_MAX: usize = 32;
 
 pub(crate) async fn run(args: &Trace, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let (from, to) = ends(args)?;
-    let mut spec = spec(args, env)?;
+    let request = request(args, env)?;
     let mut client = env.client()?;
 
     let pairs = pairs(&client, &from, &with_port_number(&to, &Services::of_this_machine())?).await?;
@@ -51,28 +51,24 @@ pub(crate) async fn run(args: &Trace, env: &mut Environment) -> Result<ExitStatu
     let mut verdicts = Vec::new();
     let mut results = Vec::new();
     for (from, to) in &pairs {
-        spec["from"] = from.as_str().into();
-        spec["to"] = to.as_str().into();
-        let request = json!({"kind": "Trace", "apiVersion": "appliance/v1", "spec": spec});
-        let mut answer = client
-            .query(Query::Traces, "lagging=true", &request)
-            .await
-            .map_err(|error| explain(args, error))?;
+        let request = TraceRequest { from: from.clone(), to: to.clone(), ..request.clone() };
+        let mut answer =
+            client.query(&request.with_json_response()).await.map_err(|error| explain(args, error))?;
 
         if has_labels && args.output == TraceFormat::Text && env.console.screen().is_none() {
             env.console.out(&format!("From {from} to {to}:\n"));
         }
         if args.live {
-            let status = decode(&answer["status"])?;
+            let status = decode(&answer)?;
             print_live(args, env, &status);
             verdicts.push(status.verdict);
         } else {
-            let status = decode(&answer["status"])?;
+            let status = decode(&answer)?;
             print(args, env, &status, from, to);
             verdicts.push(status.answer.verdict);
-            omit_lagging(&mut answer["status"]);
+            omit_lagging(&mut answer);
         }
-        results.push(json!({"from": from, "to": to, "status": answer["status"]}));
+        results.push(json!({"from": from, "to": to, "status": answer}));
     }
 
     // The form of the result must not depend on how many hosts have a label today.
@@ -212,37 +208,36 @@ fn print_live(args: &Trace, env: &mut Environment, status: &LiveTraceStatus) {
 }
 
 /// The question without its two ends.
-fn spec(args: &Trace, env: &mut Environment) -> Result<Value, CommandError> {
-    let mut spec = json!({"interface": args.interface, "outInterface": args.out_interface, "via": args.via, "dnat": args.dnat});
-    if args.live {
-        spec["live"] = true.into();
-        spec["for"] = json!(args.duration);
-    }
-    if let Some(at) = &args.at {
-        match at.parse::<u64>() {
-            Ok(revision) => spec["revision"] = revision.into(),
-            Err(_) => {
-                spec["time"] = past::parse_time(at, env.now)?.format(&Rfc3339).unwrap_or_default().into()
-            }
-        }
-    }
-
+fn request(args: &Trace, env: &mut Environment) -> Result<TraceRequest, CommandError> {
     // The view for people needs the command of each rule.
     let is_view = args.output == TraceFormat::Text && env.console.screen().is_some() && !args.live;
-    if args.rules || is_view {
-        spec["rules"] = true.into();
-    }
-    if args.trial {
-        spec["trial"] = true.into();
+
+    let mut request = TraceRequest {
+        interface: args.interface.clone(),
+        out_interface: args.out_interface.clone(),
+        via: args.via.clone(),
+        dnat: args.dnat,
+        live: args.live,
+        duration: args.duration.clone(),
+        trial: args.trial,
+        rules: args.rules || is_view,
+        flags: TraceFlags { lagging: true },
+        ..TraceRequest::default()
+    };
+    if let Some(at) = &args.at {
+        match at.parse() {
+            Ok(revision) => request.revision = Some(revision),
+            Err(_) => request.time = Some(past::parse_time(at, env.now)?),
+        }
     }
     if args.input.filename.is_some() {
         let manifests = manifest::read(&args.input, env)?.unwrap_or_default();
         for manifest in &manifests {
             check_offline(manifest).map_err(|why| manifest.origin.lines(&why))?;
         }
-        spec["objects"] = manifests.into_iter().map(|manifest| manifest.object).collect();
+        request.objects = manifests.into_iter().map(|manifest| manifest.object).collect();
     }
-    Ok(spec)
+    Ok(request)
 }
 
 /// The node names a field of the request. Here, it is an option or an argument.

@@ -4,7 +4,8 @@ use appliance_planner::as_command::{self, Line};
 use appliance_planner::facts::Facts;
 use appliance_planner::plan::{ObjectPlan, Operation, Step};
 use appliance_planner::rollback::Rollback;
-use appliance_resources::packet::origin::Reference;
+use appliance_protocol::queries::impact::{ImpactFlags, ImpactRequest, WantedPlan};
+use appliance_protocol::request::Request;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Revision, RevisionSpec, Unknown, yaml};
 use serde_json::{Value, json};
 use similar::{ChangeTag, TextDiff};
@@ -12,13 +13,13 @@ use similar::{ChangeTag, TextDiff};
 use super::{history, tables};
 use crate::client::Client;
 use crate::client::api_path::object_path;
-use crate::client::route::Query;
 use crate::commands::diff::DIFF_TIMEOUT;
 use crate::commands::firewall::remote_source::{self, RemoteSource};
 use crate::error::ClientError;
 use crate::exit::CommandError;
 use crate::object;
 use crate::response::decode;
+use crate::write::change::deletion_of;
 
 /// The objects and the lines of each that a difference shows.
 const OBJECTS_MAX: usize = 50;
@@ -84,13 +85,14 @@ pub(super) async fn impact(client: &Client, writes: Writes) -> Result<Value, Cli
     for (key, object) in writes {
         match object {
             Some(object) => objects.push(without_version(object)),
-            None => delete.push(Reference::from(&key)),
+            None => delete.push(deletion_of(&key)),
         }
     }
 
-    let request = json!({"spec": {"objects": objects, "delete": delete}});
-    let mut response = client.query(Query::Impacts, "plan=true", &request).await?;
-    Ok(response.get_mut("status").map(Value::take).unwrap_or_default())
+    let flags = ImpactFlags { plan: WantedPlan::Also, ..ImpactFlags::default() };
+    client
+        .query(&ImpactRequest { objects, delete, flags, ..ImpactRequest::default() }.with_json_response())
+        .await
 }
 
 pub(super) fn writes(plan: &ObjectPlan) -> Writes {

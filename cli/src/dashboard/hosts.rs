@@ -2,7 +2,6 @@
 
 use appliance_planner::purge;
 use appliance_protocol::members::{Removal, Removed};
-use appliance_protocol::path::REMOVALS;
 use appliance_resources::protection::{Ssh, configuration_key};
 use appliance_resources::{FelixConfiguration, Kind};
 use serde_json::{Value, json};
@@ -29,7 +28,7 @@ pub(super) async fn ssh(client: &Client, host: &str) -> Result<Value, ClientErro
 /// The dry run of `member remove` for the member with this id. Its `impact` is the effect on the other hosts.
 pub(super) async fn removal(client: &Client, id: &str, purge: bool) -> Result<Value, ClientError> {
     let request = Removal { hosts: vec![id.to_owned()], purge, dry_run: true, ..Removal::default() };
-    let Removed { hosts, .. } = decode(&client.create(&DryRunOnly, REMOVALS, &json!(request)).await?)?;
+    let Removed { hosts, .. } = client.write(&DryRunOnly, &request).await?;
     let host = hosts.first().ok_or_else(|| ClientError::InvalidResponse("it names no host".to_owned()))?;
 
     let name = &host.member.name;

@@ -25,6 +25,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use appliance_protocol::queries::exposure::ExposureRequest;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -37,7 +38,6 @@ use self::actions::Actions;
 use self::requests::Server;
 use crate::args::traffic::Dashboard;
 use crate::client::Client;
-use crate::client::route::Query;
 use crate::completion::service_names;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
@@ -107,10 +107,10 @@ pub(crate) async fn run(args: &Dashboard, env: &mut Environment) -> Result<ExitS
 /// A confirmation must come from a connection that is newer than its trial. Over the network, each button makes a new one. At the
 /// socket, only the SSH session of this process counts, so it can at most confirm a trial that is open already.
 async fn facts(env: &Environment, client: &Client) -> Value {
-    let mut earlier_trial = Value::Null;
+    let mut earlier_trial = None;
     if client.is_local() && (env.ssh_connection)().is_some() {
-        let status = client.query(Query::Exposures, "", &json!({"spec": {}})).await.unwrap_or_default();
-        earlier_trial = status["status"]["trial"]["name"].clone();
+        let status = client.query(&ExposureRequest::default()).await;
+        earlier_trial = status.ok().and_then(|status| status.trial).map(|trial| trial.name);
     }
 
     json!({"confirmsTrials": !client.is_local(), "earlierTrial": earlier_trial, "services": service_names()})

@@ -4,6 +4,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use appliance_protocol::path::STATUS;
+use appliance_protocol::queries::exposure::ExposureRequest;
+use appliance_protocol::queries::impact::ImpactRequest;
+use appliance_protocol::queries::rule_usage::RuleUsageRequest;
+use appliance_protocol::queries::trace::TraceRequest;
+use appliance_protocol::queries::traffic::TrafficRequest;
+use appliance_protocol::queries::{QueryKind, identity};
+use appliance_protocol::request::PageQuery;
 use appliance_protocol::status::ClusterStatus;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
@@ -18,7 +25,6 @@ use super::actions::Actions;
 use super::limits::{self, refusal};
 use super::{changes, history, hosts, released, rules, tables, trace};
 use crate::client::Client;
-use crate::client::route::Query;
 use crate::enforcement::host_states;
 use crate::error::ClientError;
 
@@ -47,19 +53,19 @@ const READS: [&str; 5] = [
 ];
 
 /// The query whose response gets the tables of `status`.
-const WITH_ACCESS: (Query, &str) = (Query::Exposures, "view=true&access=true");
+const WITH_ACCESS: &str = "/apis/appliance/v1/exposures?view=true&access=true";
 
-/// The queries that the page sends, besides traces, each with its parameters.
-const QUERIES: [(Query, &str); 9] = [
+/// The addresses to which the page sends queries, besides that of its traces. None of them may store anything.
+const QUERIES: [&str; 9] = [
     WITH_ACCESS,
-    (Query::Exposures, ""),
-    (Query::Impacts, ""),
-    (Query::Impacts, "observed=true"),
-    (Query::RuleUsages, ""),
-    (Query::Traces, ""),
-    (Query::Traffics, ""),
-    (Query::Traffics, "advice=true"),
-    (Query::WhoAmI, ""),
+    ExposureRequest::PATH,
+    ImpactRequest::PATH,
+    "/apis/appliance/v1/impacts?observed=true",
+    RuleUsageRequest::PATH,
+    TraceRequest::PATH,
+    TrafficRequest::PATH,
+    "/apis/appliance/v1/traffics?advice=true",
+    identity::PATH,
 ];
 
 /// Longer than a calculation of a node.
@@ -178,8 +184,8 @@ impl Server {
 
     /// `None` if the page has no such request.
     async fn post(&self, client: &Client, address: &str, body: Value) -> Option<Result<Value, ClientError>> {
-        if let Some(known) = QUERIES.into_iter().find(|(kind, parameters)| kind.path(parameters) == address) {
-            return Some(query(client, known, &body).await);
+        if let Some(path) = QUERIES.into_iter().find(|path| *path == address) {
+            return Some(query(client, &PageQuery { path, body }).await);
         }
 
         match address {
@@ -191,17 +197,13 @@ impl Server {
 }
 
 /// The response stays JSON, so that the page also gets the fields of a newer node.
-async fn query(
-    client: &Client,
-    (kind, parameters): (Query, &str),
-    body: &Value,
-) -> Result<Value, ClientError> {
-    let mut response = client.query(kind, parameters, body).await?;
+async fn query(client: &Client, request: &PageQuery) -> Result<Value, ClientError> {
+    let mut response = client.query(request).await?;
 
     if let Some(status) = response.get_mut("status") {
         released::add_rules(status);
         rules::add_titles(status);
-        if (kind, parameters) == WITH_ACCESS {
+        if request.path == WITH_ACCESS {
             tables::add_ports(status);
         }
     }

@@ -7,7 +7,6 @@ use appliance_analysis::exposure::HostExposure;
 use appliance_protocol::queries::exposure::ExposureStatus;
 use appliance_protocol::queries::impact::ImpactStatus;
 use appliance_resources::Message;
-use serde::Deserialize;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
@@ -15,6 +14,7 @@ use crate::facts::open_ports::{OpenPorts, PORTS_MAX};
 use crate::facts::port_rows::{self, PortRow, PortState};
 use crate::facts::reason::{Reason, dropped};
 use crate::facts::service_lines::ServiceLines;
+use crate::response::decode;
 use crate::views::words::ending;
 use crate::{facts, output};
 
@@ -22,7 +22,7 @@ const ROWS_MAX: usize = 100;
 
 /// Completes each host in the status of an Exposure.
 pub(super) fn add_ports(status: &mut Value) {
-    let Ok(exposure) = ExposureStatus::deserialize(&*status) else { return };
+    let Ok(exposure) = decode::<ExposureStatus>(status) else { return };
 
     for (position, host) in exposure.hosts.iter().enumerate() {
         status["hosts"][position]["shown"] = ports(host);
@@ -37,7 +37,7 @@ pub(super) fn add_plan(status: &mut Value) {
 
 /// The same, but the plan leaves out one host.
 pub(super) fn add_plan_without(status: &mut Value, host: Option<&String>) {
-    let Ok(mut impact) = ImpactStatus::deserialize(&*status) else { return };
+    let Ok(mut impact) = decode::<ImpactStatus>(status) else { return };
 
     status["shown"] = match &mut impact.plan {
         Some(plan) => {

@@ -2,18 +2,18 @@
 
 use appliance_analysis::tracer::Question;
 use appliance_protocol::queries::trace::received::TraceStatus;
+use appliance_protocol::request::PageQuery;
 use http::StatusCode;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::limits::refusal;
 use crate::client::Client;
-use crate::client::route::Query;
 use crate::commands::trace;
 use crate::error::ClientError;
 use crate::exit::CommandError;
 use crate::facts::trace::not_enforced;
 use crate::object::text;
+use crate::response::decode;
 use crate::services::Services;
 use crate::views::trace::{Asked, closest, rule_rows};
 
@@ -30,11 +30,11 @@ pub(super) async fn ask(client: &Client, mut request: Value) -> Result<Value, Cl
 
     // The message of the node begins with a field of the request, which the user has not typed.
     let mut response =
-        client.query(Query::Traces, "lagging=true", &request).await.map_err(|error| match error {
+        client.query(&PageQuery { path: PATH, body: request }).await.map_err(|error| match error {
             ClientError::Api(api) if !api.field.is_empty() => invalid(&api.why().into()),
             other => other,
         })?;
-    let Ok(TraceStatus { answer, lagging, .. }) = TraceStatus::deserialize(&response["status"]) else {
+    let Ok(TraceStatus { answer, lagging, .. }) = decode(&response["status"]) else {
         return Ok(response);
     };
 

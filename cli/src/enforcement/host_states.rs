@@ -11,6 +11,7 @@ use crate::client::Client;
 use crate::client::api_path::{collection_path, with_query};
 use crate::error::ClientError;
 use crate::object;
+use crate::response::decode;
 
 /// Gives each member that has a report a state. If the reports cannot be read, the states stay unknown.
 pub(crate) async fn complete(client: &Client, status: &mut ClusterStatus) {
@@ -33,7 +34,7 @@ pub(crate) fn of_report(report: &Value, endpoints: &[Value]) -> Option<HostState
     }
     let find = |name: &str| {
         let endpoint = endpoints.iter().find(|endpoint| object::name(endpoint) == name)?;
-        HostEndpoint::deserialize(endpoint).ok()
+        decode::<HostEndpoint>(endpoint).ok()
     };
     Some(Coverage::of_report(&report, find).state())
 }

@@ -6,11 +6,9 @@
 use std::time::Duration;
 
 use appliance_protocol::enforcement::{Enforcement, EnforcementQuery};
-use appliance_protocol::path;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::client::Client;
-use crate::client::api_path::with_query;
 use crate::error::ClientError;
 use crate::facts::lagging::NotInForce;
 use crate::response::decode;
@@ -103,15 +101,7 @@ async fn ask_and_note(client: &Client, query: EnforcementQuery) -> Result<Enforc
 }
 
 pub(super) async fn ask(client: &Client, query: EnforcementQuery) -> Result<Enforcement, ClientError> {
-    let after = query.after.map(|revision| revision.to_string());
-    let revision = query.revision.map(|revision| revision.to_string());
-    let parameters = [
-        ("after", after.as_deref()),
-        ("revision", revision.as_deref()),
-        ("onlySilent", query.only_silent.then_some("true")),
-    ];
-
-    decode(&client.get_without_retry(&with_query(path::ENFORCEMENT, &parameters)).await?)
+    decode(&client.get_without_retry(&query.path()).await?)
 }
 
 #[cfg(test)]

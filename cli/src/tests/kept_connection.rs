@@ -5,10 +5,12 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::thread;
 use std::time::Duration;
 
+use appliance_protocol::admin_plan::AdminChange;
+use appliance_protocol::credentials::TokenRequest;
+use appliance_protocol::request::Request;
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::client::route::{Admin, Query};
 use crate::client::{Client, ClientOptions};
 use crate::config::Connection;
 use crate::console::Console;
@@ -36,7 +38,7 @@ async fn connected() -> (Client, UnixStream, UnixListener, TempDir) {
         Client::new(&Connection::Socket(socket), ClientOptions::default(), &Console::silent()).unwrap();
 
     let first = thread::spawn(move || (answer_once(&listener), listener));
-    client.query(Query::Impacts, "", &json!({})).await.expect("the first response");
+    client.query(&AdminChange::Resume.with_json_response()).await.expect("the first response");
 
     let (connection, listener) = first.join().expect("the first connection");
     (client, connection, listener, folder)
@@ -45,7 +47,7 @@ async fn connected() -> (Client, UnixStream, UnixListener, TempDir) {
 async fn assert_write_uses_a_new_connection(client: &Client, listener: UnixListener) {
     let _second = thread::spawn(move || answer_once(&listener));
     assert_eq!(
-        client.administer(Admin::CreateToken, &json!({})).await.expect("the second response"),
+        client.administer(&TokenRequest::default().with_json_response()).await.expect("the second response"),
         json!({})
     );
 }

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use appliance_analysis::tracer::KINDS;
 use appliance_planner::plan::{ObjectPlan, Operation};
+use appliance_protocol::queries::impact::ImpactRequest;
 use appliance_resources::command::{CommandStatus, ObjectName, RuleSpec};
-use appliance_resources::packet::origin::Reference;
-use appliance_resources::{Kind, ResourceKey};
+use appliance_resources::{Kind, ResourceKey, TrialDeletion};
 use serde_json::{Value, json};
 
 use crate::error::origin::Origin;
@@ -114,11 +114,23 @@ pub(crate) fn has_long_list(rule: &RuleSpec) -> bool {
     rule.addresses.as_ref().is_some_and(|list| list.len() > SHORT_LIST_MAX)
 }
 
-/// The `spec` of an Impact.
-pub(crate) fn impact_spec(changes: Vec<Change>) -> Value {
-    let (deleted, written): (Vec<Change>, Vec<Change>) =
-        changes.into_iter().partition(|change| change.operation == "delete");
-    let objects: Vec<Value> = written.into_iter().map(|change| change.object).collect();
-    let delete: Vec<Reference> = deleted.iter().map(|change| Reference::from(&change.target)).collect();
-    json!({"objects": objects, "delete": delete})
+/// Asks what these changes would do.
+pub(crate) fn impact_request(changes: Vec<Change>) -> ImpactRequest {
+    let mut request = ImpactRequest::default();
+    for change in changes {
+        match change.operation {
+            "delete" => request.delete.push(deletion_of(&change.target)),
+            _ => request.objects.push(change.object),
+        }
+    }
+    request
+}
+
+/// The deletion of an object, as a trial and an Impact list it.
+pub(crate) fn deletion_of(key: &ResourceKey) -> TrialDeletion {
+    TrialDeletion {
+        kind: key.kind.name().to_owned(),
+        namespace: key.namespace.clone(),
+        name: key.name.clone(),
+    }
 }

@@ -5,14 +5,14 @@
 use appliance_analysis::access::Way;
 use appliance_analysis::policy_tests::CaseReport;
 use appliance_host::sockets::listeners;
-use appliance_protocol::queries::impact::ImpactStatus;
+use appliance_protocol::queries::impact::{ImpactFlags, ImpactRequest, ImpactStatus, WantedPlan};
 use appliance_protocol::queries::plan::{Plan, PlanStatus};
+use appliance_protocol::request::Request;
 use appliance_resources::{Kind, Message, TrialSpec};
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::change::{Change, impact_spec};
+use super::change::{Change, impact_request};
 use crate::client::Client;
-use crate::client::route::Query;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::CommandError;
@@ -22,21 +22,13 @@ use crate::views::plan::PlanView;
 
 /// The question about one change.
 pub(crate) struct PlanRequest {
-    /// The `spec` of an Impact.
-    spec: Value,
+    /// The change, without flags.
+    impact: ImpactRequest,
     /// Advice to keep something open helps only if the command does not name what it closes.
     pub(crate) wants_advice: bool,
     pub(crate) is_wide: bool,
     /// Whether an impact that is not completely known is an error.
     pub(crate) is_strict: bool,
-}
-
-/// What the response has.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Parts {
-    WithoutPlan,
-    All,
-    OnlyPlan,
 }
 
 /// A plan that is about to be shown.
@@ -48,18 +40,17 @@ pub(crate) struct Planned {
 
 impl PlanRequest {
     pub(crate) fn of(changes: Vec<Change>) -> PlanRequest {
-        PlanRequest { spec: impact_spec(changes), wants_advice: false, is_wide: false, is_strict: false }
+        PlanRequest { impact: impact_request(changes), wants_advice: false, is_wide: false, is_strict: false }
     }
 
     pub(crate) fn of_trial(trial: &TrialSpec) -> PlanRequest {
-        PlanRequest {
-            spec: json!({"objects": trial.put, "delete": trial.delete}),
-            ..PlanRequest::of(Vec::new())
-        }
+        PlanRequest { impact: ImpactRequest::of_confirmation(trial), ..PlanRequest::of(Vec::new()) }
     }
 
     pub(crate) fn of_join(host: &str) -> PlanRequest {
-        PlanRequest { spec: json!({"joined": host}), wants_advice: true, is_wide: false, is_strict: false }
+        let impact = ImpactRequest { joined: Some(host.to_owned()), ..ImpactRequest::default() };
+
+        PlanRequest { impact, wants_advice: true, is_wide: false, is_strict: false }
     }
 
     /// The caller must show the result, because the console leaves out the warnings that repeat it. There is none in a pipe, or from
@@ -78,7 +69,7 @@ impl PlanRequest {
 
     /// `None` for an older node.
     pub(crate) async fn fetch(&self, client: &Client) -> Result<Option<Planned>, ClientError> {
-        self.read(client, &self.ask(client, Parts::OnlyPlan).await?)
+        self.read(client, &self.ask(client, WantedPlan::Only).await?)
     }
 
     /// `--impact`.
@@ -89,11 +80,11 @@ impl PlanRequest {
     ) -> Result<(), CommandError> {
         let has_screen = env.console.screen().is_some();
         let parts = if has_screen && !self.is_strict {
-            Parts::OnlyPlan
+            WantedPlan::Only
         } else if has_screen || env.console.collects_output() {
-            Parts::All
+            WantedPlan::Also
         } else {
-            Parts::WithoutPlan
+            WantedPlan::None
         };
 
         let status = self.ask(client, parts).await.inspect_err(|_| env.console.print_omitted_warnings())?;
@@ -107,7 +98,7 @@ impl PlanRequest {
         }
 
         // The verdicts of endpoints do not show a connection that only gets another translation.
-        if parts == Parts::WithoutPlan
+        if parts == WantedPlan::None
             && self.changes_nat()
             && let Some(planned) = self.fetch(client).await?
         {
@@ -121,22 +112,22 @@ impl PlanRequest {
     }
 
     fn changes_nat(&self) -> bool {
-        let lists = ["objects", "delete"].map(|field| self.spec[field].as_array());
-        lists.into_iter().flatten().flatten().any(|object| object["kind"] == Kind::NatPolicy.name())
+        let nat = Kind::NatPolicy.name();
+
+        self.impact.objects.iter().any(|object| object["kind"] == nat)
+            || self.impact.delete.iter().any(|deleted| deleted.kind == nat)
     }
 
-    async fn ask(&self, client: &Client, parts: Parts) -> Result<Value, ClientError> {
+    /// The response stays JSON, because its type depends on the version of the node.
+    async fn ask(&self, client: &Client, plan: WantedPlan) -> Result<Value, ClientError> {
         let _activity = client.progress().begin("asking the hosts whom the change affects");
-        let parameters = match (parts, self.wants_advice) {
-            (Parts::WithoutPlan, _) => "",
-            (Parts::All, false) => "plan=true",
-            (Parts::All, true) => "plan=true&advice=true",
-            (Parts::OnlyPlan, false) => "plan=only",
-            (Parts::OnlyPlan, true) => "plan=only&advice=true",
+        let flags = ImpactFlags {
+            plan,
+            advice: self.wants_advice && plan != WantedPlan::None,
+            ..ImpactFlags::default()
         };
 
-        let response = client.query(Query::Impacts, parameters, &json!({"spec": self.spec})).await?;
-        Ok(response["status"].clone())
+        client.query(&ImpactRequest { flags, ..self.impact.clone() }.with_json_response()).await
     }
 
     /// An older node ignores the parameter, and sends its usual status.

@@ -1,22 +1,17 @@
 //! Sends many changes in one request. The node makes all of them in one revision, or none.
 
 use appliance_protocol::OpenEnum::Known;
-use appliance_protocol::transaction::{OperationResult, Outcome, Transaction};
+use appliance_protocol::transaction::{Operation, OperationResult, Outcome, Transaction, TransactionRequest};
 use appliance_resources::{InvalidField, Message};
-use serde_json::{Value, json};
 
 use super::change::Change;
 use crate::client::Client;
-use crate::client::api_path::with_query;
 use crate::client::route::{DryRunOnly, Permit};
 use crate::error::refusal::Refusal;
 use crate::error::{ApiError, ClientError};
 use crate::exit::CommandError;
 use crate::output::summary::Effect;
-use crate::response::decode;
 use crate::write::writer::Written;
-
-const PATH: &str = "/apis/appliance/v1/transactions";
 
 /// A node lists at most this many refused changes.
 pub(crate) const LISTED_MAX: usize = 100;
@@ -38,8 +33,7 @@ pub(crate) async fn commit_or(
     describe: impl FnOnce(Message) -> Message,
 ) -> Result<Vec<Written>, CommandError> {
     match send(client, changes, permit).await {
-        Ok(answer) => {
-            let Transaction { metadata, results, .. } = decode(&answer)?;
+        Ok(Transaction { metadata, results, .. }) => {
             let version = metadata.resource_version.unwrap_or_default();
             let revision = if permit.is_dry_run() { 0 } else { version.parse().unwrap_or(0) };
 
@@ -71,13 +65,11 @@ pub(crate) async fn refusals(
     }
 }
 
-async fn send(client: &Client, changes: &[Change], permit: &dyn Permit) -> Result<Value, ClientError> {
-    let operations: Vec<Value> = changes
-        .iter()
-        .map(|change| json!({"operation": change.operation, "object": change.object}))
-        .collect();
-    let path = with_query(PATH, &[("fieldValidation", Some("Strict"))]);
-    client.create(permit, &path, &json!({ "operations": operations })).await
+async fn send(client: &Client, changes: &[Change], permit: &dyn Permit) -> Result<Transaction, ClientError> {
+    let operations =
+        changes.iter().map(|change| Operation { operation: change.operation, object: &change.object });
+
+    client.write(permit, &TransactionRequest { operations: operations.collect() }).await
 }
 
 /// Lists the changes with these positions, each with its reason.
@@ -141,7 +133,8 @@ mod tests {
 
     #[test]
     fn causes_are_grouped_by_object() {
-        let change = |name: &str| Change::new("apply", ResourceKey::global(Kind::Tier, name), Value::Null);
+        let change =
+            |name: &str| Change::new("apply", ResourceKey::global(Kind::Tier, name), serde_json::Value::Null);
         let cause = |path: &str, reason: &str| InvalidField {
             path: path.to_owned(),
             reason: reason.into(),

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use appliance_resources::kinds::tier;
 use appliance_resources::{FailureCause, InvalidField, Kind, Message, OBJECT_BYTES_MAX, ResourceKey};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::client::Client;
-use crate::client::api_path::{collection_of, object_path, with_query};
+use crate::client::api_path::object_path;
 use crate::client::route::Permit;
 use crate::error::refusal::Refusal;
 use crate::error::{ClientError, refusal};
@@ -172,7 +172,7 @@ impl<'a> Writer<'a> {
             if !has_own_version {
                 object::set_version(&mut object, &version);
             }
-            match self.client.replace(self.permit, &strict(&object_path(target)), &object).await {
+            match self.client.replace(self.permit, target, &object).await {
                 Ok(after) => return Ok(self.updated(&before, &after).noted(self.client, target)),
                 Err(error) if error.is_conflict() && required.is_none() && !has_own_version => {
                     tracing::info!(%target, attempt, "another client changed the object, trying again");
@@ -193,11 +193,7 @@ impl<'a> Writer<'a> {
         skip: bool,
     ) -> Result<Written, WriteError> {
         check_allowed("delete", target).map_err(WriteError::Refused)?;
-        let mut options = json!({"kind": "DeleteOptions", "apiVersion": "v1"});
-        if let Some(version) = version {
-            options["preconditions"] = json!({"resourceVersion": version});
-        }
-        match self.client.delete(self.permit, &object_path(target), &options).await {
+        match self.client.delete(self.permit, target, version).await {
             Ok(answer) => Ok(Written { effect: Effect::Deleted, revision: self.revision(&answer) }
                 .noted(self.client, target)),
             Err(error) if skip && error.is_not_found(target) => Ok(Written::local(Effect::Skipped)),
@@ -206,7 +202,7 @@ impl<'a> Writer<'a> {
     }
 
     async fn post(&self, target: &ResourceKey, object: &Value) -> Result<Written, ClientError> {
-        let created = self.client.create(self.permit, &strict(&collection_of(target)), object).await?;
+        let created = self.client.create(self.permit, target, object).await?;
         Ok(Written { effect: Effect::Created, revision: self.revision(&created) }.noted(self.client, target))
     }
 
@@ -224,11 +220,6 @@ impl<'a> Writer<'a> {
     fn revision(&self, object: &Value) -> u64 {
         if self.permit.is_dry_run() { 0 } else { object::version(object).parse().unwrap_or(0) }
     }
-}
-
-/// The path with the parameter that makes the node refuse unknown fields.
-pub(crate) fn strict(path: &str) -> String {
-    with_query(path, &[("fieldValidation", Some("Strict"))])
 }
 
 /// Checks a manifest without a node.

@@ -4,8 +4,10 @@ use appliance_resources::command::CommandWarning;
 use serde::{Deserialize, Serialize};
 
 use crate::members::Switch;
+use crate::path;
 use crate::queries::login_check::LoginCheck;
 use crate::queries::plan::Plan;
+use crate::request::post;
 
 /// The request of `POST /cluster/plans`, which changes nothing.
 #[derive(Serialize, Deserialize)]
@@ -52,6 +54,8 @@ pub enum AdminChange {
     /// The node continues alone as a new cluster.
     Recover,
 }
+
+post!(Query, path::PLANS, AdminChange => AdminPlan);
 
 /// What such a command does. All parts come from the same policies before and after it.
 #[derive(Default, Serialize, Deserialize)]

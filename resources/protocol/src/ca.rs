@@ -2,6 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::path;
+use crate::request::post;
+
 /// The request for a step of the rotation.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
@@ -11,6 +14,8 @@ pub struct Rotate {
     /// Take the step although some members are not ready.
     pub force: bool,
 }
+
+post!(Administration, path::CA_ROTATE, Rotate => CaStatus);
 
 /// The state of the CA. It contains no keys.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -6,6 +6,10 @@ use appliance_resources::Message;
 use appliance_resources::command::ProtectSpec;
 use serde::{Deserialize, Serialize};
 
+use crate::members::Done;
+use crate::path;
+use crate::request::{Administration, Encoded, Request, post};
+
 /// The note for an administrator who lists or revokes credentials.
 pub fn unrecorded_note() -> Message {
     Message::default()
@@ -53,6 +57,8 @@ pub struct TokenRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ephemeral_seconds: Option<u64>,
 }
+
+post!(Administration, path::TOKENS, TokenRequest => IssuedToken);
 
 /// A join token without its secret.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -122,6 +128,8 @@ pub struct CredentialRequest {
     pub csr: Option<String>,
 }
 
+post!(Administration, path::CREDENTIALS, CredentialRequest => IssuedCredential);
+
 /// How a client authenticates.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -161,6 +169,28 @@ pub struct Revocation {
     pub user: Option<String>,
     /// All copies of the `admin.kubeconfig` of this member.
     pub host: Option<String>,
+}
+
+post!(Administration, path::REVOCATIONS, Revocation => Done);
+
+/// The request to revoke one token or credential by its id.
+pub enum Revoke<'a> {
+    /// A join token.
+    Token(&'a str),
+    /// The credential of a client.
+    Credential(&'a str),
+}
+
+impl Request for Revoke<'_> {
+    type Class = Administration;
+    type Response = Done;
+
+    fn encode(&self) -> Encoded {
+        Encoded::delete(match self {
+            Revoke::Token(id) => path::item(path::TOKENS, id),
+            Revoke::Credential(id) => path::item(path::CREDENTIALS, id),
+        })
+    }
 }
 
 /// The response to a [`CredentialRequest`].

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use appliance_resources::host::state::Gap;
 use serde::{Deserialize, Serialize};
 
+use crate::path;
+
 /// The changes and the hosts that a client asks about. The fields are query parameters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EnforcementQuery {
@@ -14,6 +16,21 @@ pub struct EnforcementQuery {
     pub revision: Option<u64>,
     /// `onlySilent`: only the problems count that the node knows of, such as a host that is down, so it need not ask the leader.
     pub only_silent: bool,
+}
+
+impl EnforcementQuery {
+    /// The path with the parameters.
+    pub fn path(self) -> String {
+        let after = self.after.map(|revision| revision.to_string());
+        let revision = self.revision.map(|revision| revision.to_string());
+        let parameters = [
+            ("after", after.as_deref()),
+            ("revision", revision.as_deref()),
+            ("onlySilent", self.only_silent.then_some("true")),
+        ];
+
+        path::with_query(path::ENFORCEMENT, &parameters)
+    }
 }
 
 /// How far the hosts are with some changes.

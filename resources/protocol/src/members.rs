@@ -4,8 +4,12 @@ use std::collections::BTreeMap;
 
 use appliance_resources::Message;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
-/// The response to a command that has no other result.
+use crate::path;
+use crate::request::{Administration, Encoded, Request, Returning, Write, post};
+
+/// The response to a command that has no other result. A client also reads the `Status` after a revocation as this type.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Done {
@@ -37,6 +41,15 @@ pub struct Resume {
     /// The hosts to which the operator has agreed. Without a list, all hosts resume.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub only: Option<Vec<String>>,
+}
+
+post!(Write, path::RESUME, Resume => Done);
+
+impl Resume {
+    /// The dry run.
+    pub fn preview() -> Returning<Resume, ResumePreview> {
+        Returning::new(Resume { dry_run: true, only: None })
+    }
 }
 
 /// The response to a dry run of `cluster resume`.
@@ -80,7 +93,60 @@ pub struct MemberName {
     pub name: String,
 }
 
-/// The request to demote a member.
+/// The request that gives or takes the vote of the member with this id or name.
+pub enum VoteChange<'a> {
+    /// The member becomes a voter.
+    Promote(&'a str),
+    /// The member stops voting.
+    Demote(&'a str, Demotion),
+}
+
+impl Request for VoteChange<'_> {
+    type Class = Administration;
+    type Response = Done;
+
+    fn encode(&self) -> Encoded {
+        match self {
+            VoteChange::Promote(member) => for_member(member, "promote", json!({})),
+            VoteChange::Demote(member, demotion) => for_member(member, "demote", json!(demotion)),
+        }
+    }
+}
+
+/// The request that changes how far the cluster trusts the member with this id or name.
+pub enum MemberChange<'a> {
+    /// The member can only read and enforce the rules.
+    Restrict(&'a str),
+    /// The member is trusted again.
+    Unrestrict(&'a str),
+    /// The member is removed.
+    Remove(&'a str),
+    /// The member is removed, and what was created with its credentials is revoked.
+    RemoveStolen(&'a str),
+    /// Another host gets the name of the member.
+    Replace(&'a str, Replacement),
+}
+
+impl Request for MemberChange<'_> {
+    type Class = Write;
+    type Response = Done;
+
+    fn encode(&self) -> Encoded {
+        match self {
+            MemberChange::Restrict(member) => for_member(member, "restrict", json!(Preview::default())),
+            MemberChange::Unrestrict(member) => for_member(member, "unrestrict", json!({})),
+            MemberChange::Remove(member) => Encoded::delete(path::item(path::MEMBERS, member)),
+            MemberChange::RemoveStolen(member) => for_member(member, "stolen", json!(Preview::default())),
+            MemberChange::Replace(member, replacement) => for_member(member, "replace", json!(replacement)),
+        }
+    }
+}
+
+fn for_member(member: &str, verb: &str, body: Value) -> Encoded {
+    Encoded::post(format!("{}/{verb}", path::item(path::MEMBERS, member)), body)
+}
+
+/// The body of [`VoteChange::Demote`].
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Demotion {
@@ -89,7 +155,7 @@ pub struct Demotion {
     pub replica: bool,
 }
 
-/// The request to restrict a member, or to remove a stolen one.
+/// The body of [`MemberChange::Restrict`] and [`MemberChange::RemoveStolen`].
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Preview {
@@ -114,6 +180,8 @@ pub struct Removal {
     /// Only find the hosts.
     pub dry_run: bool,
 }
+
+post!(Write, path::REMOVALS, Removal => Removed);
 
 /// The response to a [`Removal`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -142,17 +210,17 @@ pub struct RemovedHost {
     pub own_rules: usize,
 }
 
-/// The request to give the name of a member to another host.
+/// The body of [`MemberChange::Replace`].
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Replacement {
-    /// The fingerprint of that host, from the alarm about its join.
+    /// The fingerprint of the other host, from the alarm about its join.
     pub fingerprint: String,
 }
 
-/// The response to a change of a member.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
+/// The response to a change of a member. `ctl` reads only its [`Done`].
+#[derive(Clone, Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub struct MemberChanged {
     /// What has happened, for the operator.
     #[serde(flatten)]
@@ -169,6 +237,8 @@ pub struct Transfer {
     pub to: Option<String>,
 }
 
+post!(Administration, path::LEADER, Transfer => Transferred);
+
 /// The response to a [`Transfer`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -184,6 +254,8 @@ pub struct Ping {
     /// How long the nodes have.
     pub timeout_ms: u64,
 }
+
+post!(Administration, path::PING, Ping => PingResult);
 
 impl Default for Ping {
     fn default() -> Ping {
@@ -203,9 +275,16 @@ pub struct PingResult {
     pub milliseconds: u64,
 }
 
-/// The response after the feature level has risen.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
+/// The request to raise the feature level without the unreachable members.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RaiseLevel {}
+
+post!(Administration, path::FEATURE_LEVEL, RaiseLevel => Done);
+
+/// The response after the feature level has risen. `ctl` reads only its [`Done`].
+#[derive(Clone, Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub struct LevelRaised {
     /// What has happened, for the operator.
     #[serde(flatten)]
@@ -226,6 +305,14 @@ pub struct Recovery {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
 }
+
+post!(Write, path::RECOVER, Recovery => Done);
+
+/// The request to replace the data of this member by a copy from the others. The history guard checks that copy, so no rule is lost.
+#[derive(Serialize)]
+pub struct Reseed {}
+
+post!(Administration, path::RESEED, Reseed => Done);
 
 /// The request that this node joins another cluster.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -250,6 +337,8 @@ pub struct Switch {
     pub dry_run: bool,
 }
 
+post!(Write, path::SWITCH, Switch => Switched);
+
 /// The response to a [`Switch`].
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -268,7 +357,13 @@ pub struct Switched {
     pub unapplied: Vec<Message>,
 }
 
-/// The response of `POST /cluster/open`.
+/// The request that this node, which is removed, accepts all traffic.
+#[derive(Serialize)]
+pub struct Open {}
+
+post!(Write, path::OPEN, Open => Opening);
+
+/// The response to an [`Open`].
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Opening {

@@ -1,4 +1,8 @@
-//! The paths of the admin API.
+//! The paths of the admin API, and the functions that add names and parameters to a path.
+
+use std::fmt;
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 /// The name of a file beside the socket. A node that could not start leaves the reason there.
 pub const START_ERROR_FILE: &str = "start-error";
@@ -45,3 +49,31 @@ pub const SWITCH: &str = "/cluster/switch";
 pub const OPEN: &str = "/cluster/open";
 /// What a command for the cluster would open and close.
 pub const PLANS: &str = "/cluster/plans";
+
+/// Encodes everything in a path segment except letters, digits and `-._~`.
+const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+/// Appends the query parameters that have a value.
+pub fn with_query(path: &str, parameters: &[(&str, Option<&str>)]) -> String {
+    let mut query = form_urlencoded::Serializer::new(String::new());
+    query.extend_pairs(parameters.iter().filter_map(|(name, value)| value.map(|value| (name, value))));
+    match query.finish() {
+        query if query.is_empty() => path.to_string(),
+        query => format!("{path}?{query}"),
+    }
+}
+
+/// Encodes one segment of a path.
+pub fn encode_segment(text: &str) -> impl fmt::Display + '_ {
+    utf8_percent_encode(text, SEGMENT)
+}
+
+/// Appends the parameter that makes the node refuse an object with unknown fields.
+pub fn strict(path: &str) -> String {
+    with_query(path, &[("fieldValidation", Some("Strict"))])
+}
+
+/// The path of one item of a collection, such as `/cluster/members/node2`.
+pub(crate) fn item(collection: &str, name: &str) -> String {
+    format!("{collection}/{}", encode_segment(name))
+}

@@ -7,7 +7,16 @@ use appliance_resources::host::state::HostState;
 use appliance_resources::{EnforcementState, Message};
 use serde::{Deserialize, Serialize};
 
+use crate::flags::flags;
 use crate::open_enum::OpenEnum;
+
+flags! {
+    /// The flags of `GET /cluster/status`.
+    pub struct StatusFlags {
+        /// The response has [`ClusterStatus::idle_rules`], which only a terminal shows.
+        pub view: bool,
+    }
+}
 
 /// The response of `GET /cluster/status` for users.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

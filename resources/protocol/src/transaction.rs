@@ -1,9 +1,32 @@
-//! The response to a Transaction, which writes many objects in one revision.
+//! A Transaction writes many objects in one revision.
 
 use appliance_resources::ObjectMeta;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
-use crate::OpenEnum;
+use crate::request::post;
+use crate::{OpenEnum, path};
+
+/// The path for the request.
+pub const PATH: &str = "/apis/appliance/v1/transactions";
+
+/// The request. The node reads each operation by itself, so that it can list all that it refuses.
+#[derive(Serialize)]
+pub struct TransactionRequest<'a> {
+    /// The node makes all of them, or none.
+    pub operations: Vec<Operation<'a>>,
+}
+
+post!(Write, path::strict(PATH), TransactionRequest<'_> => Transaction);
+
+/// The change of one object.
+#[derive(Serialize)]
+pub struct Operation<'a> {
+    /// `create`, `replace`, `apply` or `delete`.
+    pub operation: &'a str,
+    /// The object. A deletion needs only its kind and its metadata.
+    pub object: &'a Value,
+}
 
 /// A transaction that the node has accepted.
 #[derive(Serialize, Deserialize)]

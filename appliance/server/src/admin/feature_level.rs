@@ -4,25 +4,19 @@ use std::collections::BTreeSet;
 
 use appliance_cluster::members::raise_feature_level::{self, Raised};
 use appliance_cluster::records::MemberId;
-use appliance_protocol::members::{Done, LevelRaised};
+use appliance_protocol::members::{Done, LevelRaised, RaiseLevel};
 use appliance_registry::error::ApiError;
 use appliance_resources::Reason;
 use bytes::Bytes;
 use http::StatusCode;
-use serde::Deserialize;
 
 use super::{decode, status};
 use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::response;
 
-/// The request has no fields yet.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Raise {}
-
 pub(crate) async fn raise(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
-    let Raise {} = decode(body)?;
+    let RaiseLevel {} = decode(body)?;
     let reachable = status::status(api).await?.members.into_iter().filter(|member| member.reachable);
     let reachable: BTreeSet<MemberId> = reachable.filter_map(|member| member.id.parse().ok()).collect();
     let is_reachable = |id| reachable.contains(&id);

@@ -17,6 +17,7 @@ use appliance_cluster::status::cluster_status::{QuorumStatus, StatusInputs};
 use appliance_cluster::status::node_reports::HostStatus;
 use appliance_cluster::status::trust_notes;
 use appliance_consensus::transport::{OutboundState, member_cluster};
+use appliance_protocol::status::StatusFlags;
 use appliance_protocol::status::{ClusterStatus, History};
 use appliance_registry::error::{ApiError, unavailable};
 use appliance_registry::history::Usage;
@@ -32,7 +33,6 @@ use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::host_reports::{self, Hosts, settled_policy};
 use crate::queries;
-use crate::request::options::takes_view_fields;
 use crate::response::json;
 
 /// Upper limit for the hosts with an alarm about an expired trial.
@@ -50,7 +50,7 @@ pub(crate) async fn get(api: &Api, call: &Call<'_>) -> Answer {
             add_expired_protections(api, &mut status)?;
             add_trust_of_removed_hosts(api.cluster(), &mut status)?;
             add_awaited_hosts(api.cluster(), &mut status)?;
-            if takes_view_fields(call.query) {
+            if StatusFlags::parse(call.query).view {
                 let stored = api.registry.policy().await?;
                 status.idle_rules =
                     queries::calculate(move |_| UnmetNeeds::find(&stored.policy).idle_rules()).await?;

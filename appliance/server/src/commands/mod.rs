@@ -31,7 +31,6 @@ use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::{FailureCause, Status};
 use appliance_storage::Author;
 use bytes::Bytes;
-use serde_json::json;
 
 use crate::api::{Answer, Api};
 use crate::call::Call;
@@ -55,7 +54,7 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
     let Parsed { request, sent, trial, shows_objects, is_local, is_stale, warning } = parse(api, call, body)?;
     if is_stale {
         let status = off_runtime(|| planner_source::export_own_copy(&api.registry, &sent))?;
-        return queries::created(wire::KIND, &json!({}), &status);
+        return queries::created(wire::KIND, &status);
     }
 
     let author = author(api, call, &request)?;
@@ -79,7 +78,7 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
     };
 
     status.warnings.extend(warning);
-    queries::created(wire::KIND, &json!({}), &status)
+    queries::created(wire::KIND, &status)
 }
 
 /// Runs a command for the whole cluster.

@@ -4,6 +4,13 @@
 //! read.
 
 use appliance_cluster::VERSION;
+use appliance_protocol::queries::QueryKind;
+use appliance_protocol::queries::exposure::ExposureRequest;
+use appliance_protocol::queries::impact::{ImpactRequest, SeverRequest};
+use appliance_protocol::queries::rule_usage::RuleUsageRequest;
+use appliance_protocol::queries::test_run::TestRunRequest;
+use appliance_protocol::queries::trace::TraceRequest;
+use appliance_protocol::queries::traffic::{SuggestionRequest, TrafficRequest};
 use appliance_resources::Kind;
 use http::{Response, StatusCode};
 use serde_json::{Value, json};
@@ -130,14 +137,14 @@ pub(crate) fn resources(group: &str) -> Answer {
 fn queries(group: &str) -> &'static [(&'static str, &'static str)] {
     if group == "appliance" {
         &[
-            ("Trace", "traces"),
-            ("TestRun", "testruns"),
-            ("Impact", "impacts"),
-            ("Sever", "severs"),
-            ("Exposure", "exposures"),
-            ("Traffic", "traffics"),
-            ("Suggestion", "suggestions"),
-            ("RuleUsage", "ruleusages"),
+            (TraceRequest::KIND, TraceRequest::PLURAL),
+            (TestRunRequest::KIND, TestRunRequest::PLURAL),
+            (ImpactRequest::KIND, ImpactRequest::PLURAL),
+            (SeverRequest::KIND, SeverRequest::PLURAL),
+            (ExposureRequest::KIND, ExposureRequest::PLURAL),
+            (TrafficRequest::KIND, TrafficRequest::PLURAL),
+            (SuggestionRequest::KIND, SuggestionRequest::PLURAL),
+            (RuleUsageRequest::KIND, RuleUsageRequest::PLURAL),
             ("Command", "commands"),
         ]
     } else {

@@ -8,7 +8,7 @@ use appliance_analysis::diagnosis::{Diagnosis, Inquiry};
 use appliance_analysis::evaluator::Changes;
 use appliance_analysis::exposure::{self, Block};
 use appliance_analysis::tracer::PreparedPolicy;
-use appliance_protocol::queries::exposure::AddressStatus;
+use appliance_protocol::queries::exposure::{AddressStatus, ExposureFlags};
 use appliance_registry::error::ApiError;
 use appliance_registry::policy_cache::prepared::now;
 use appliance_registry::registry::Registry;
@@ -22,7 +22,6 @@ use super::trace::authors::Authors;
 use super::trace::state::with_bans;
 use crate::api::Api;
 use crate::call::Call;
-use crate::request::options::takes_view_fields;
 use crate::{host_facts, queries};
 
 /// Upper limit for the blocks in a response.
@@ -57,13 +56,14 @@ pub(super) async fn of_address(
     api: &Api,
     call: &Call<'_>,
     address: IpAddr,
+    flags: ExposureFlags,
     tried: Changes,
     is_current: bool,
 ) -> Result<AddressStatus, ApiError> {
     // Scripts ask for many addresses, which must not keep the whole fleet busy.
     let own = &api.options.node_name;
     let mut hosts = queries::traffic::members(api)?;
-    hosts.retain(|host| host == own || (takes_view_fields(call.query) && !api.cluster().restricted));
+    hosts.retain(|host| host == own || (flags.view && !api.cluster().restricted));
 
     let inquiry = Inquiry {
         hosts: hosts.iter().take(ASKED_HOSTS_MAX).chain([own]).cloned().collect(),

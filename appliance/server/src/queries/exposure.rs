@@ -4,7 +4,6 @@
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use appliance_agent::services::{self, Reply, Request};
@@ -20,7 +19,8 @@ use appliance_cluster::records::MemberRecord;
 use appliance_cluster::recovery::{lost_data, periodic_snapshots, readmission, replaced_host};
 use appliance_cluster::status::lost_changes;
 use appliance_lists::ages;
-use appliance_protocol::queries::exposure::{ExposureStatus, OpenTrial};
+use appliance_protocol::queries::QueryKind;
+use appliance_protocol::queries::exposure::{ExposureRequest, ExposureStatus, OpenTrial};
 use appliance_registry::error::ApiError;
 use appliance_registry::expanded_change::ExpandedChange;
 use appliance_registry::policy_cache::changes;
@@ -30,10 +30,8 @@ use appliance_resources::host::sites::Visibility;
 use appliance_resources::host::state::{GapKind, HostState, Protection};
 use appliance_resources::packet::LOOPBACK;
 use appliance_resources::rule::cidr::net_text;
-use appliance_resources::{Kind, Message, Status, TrialDeletion};
+use appliance_resources::{Kind, Message, Status};
 use bytes::Bytes;
-use serde::Deserialize;
-use serde_json::{Value, json};
 use time::OffsetDateTime;
 
 use crate::api::{Answer, Api};
@@ -41,37 +39,13 @@ use crate::call::Call;
 use crate::enforcement::silent_hosts;
 use crate::host_services::ask;
 use crate::queries::{self, audit, blocks, trace};
-use crate::request::options::{takes_access, takes_remarks, takes_view_fields};
 use crate::request::{Scope, Verb};
 
 /// Time limit for the tables of all hosts together. The remaining ones are unknown, and the response still has the state of each host.
 const TABLES_TIME_MAX: Duration = Duration::from_secs(10);
 
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
-struct ExposureSpec {
-    /// The names of members. Without any, this one.
-    hosts: BTreeSet<String>,
-    /// All members. The response has rules only if it is about one host.
-    all: bool,
-    /// Whether the hosts look for their SSH ports.
-    ssh: bool,
-    /// Objects that count as stored.
-    objects: Vec<Value>,
-    /// Objects that count as deleted.
-    delete: Vec<TrialDeletion>,
-    /// Whether a response about one host lists its tiers instead of its rules.
-    tiers: bool,
-    /// Whether a response about one host says who has written each rule, and when it has last matched.
-    audit: bool,
-    /// The tables of several hosts have only the ports on which programs listen. With this, they also have the rows of this port.
-    port: Option<u16>,
-    /// With this, the response says only whether and why this address is blocked, and what else stops it.
-    address: Option<IpAddr>,
-}
-
 pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
-    let spec: ExposureSpec = queries::read_spec(call, "Exposure", body)?;
+    let spec: ExposureRequest = queries::read_request(call, body)?;
     let is_own = |host: &String| *host == api.options.node_name;
     let is_for_own_root = call.caller.is_at_socket() && !spec.all && spec.hosts.iter().all(is_own);
     if spec.ssh && !is_for_own_root {
@@ -89,8 +63,9 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
         let mut changes = registry.open_trial_changes()?;
         changes.extend(registry.local_rules().changes());
         let status =
-            Box::pin(blocks::of_address(api, call, address.to_canonical(), changes, is_current)).await?;
-        return queries::created("Exposure", &json!({}), &status);
+            Box::pin(blocks::of_address(api, call, address.to_canonical(), spec.flags, changes, is_current))
+                .await?;
+        return queries::created(ExposureRequest::KIND, &status);
     }
     let ExpandedChange { changes: preview, on_trial, .. } =
         registry.expand(changes::of_request(&spec.objects, &spec.delete)?)?;
@@ -137,8 +112,8 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
     let lists = ages::all(registry)?;
     let has_left_open = api.cluster().removed && left_open::is_set(&api.cluster().data_dir);
     let (registry, changed_keys) = (registry.clone(), changes.keys().map(|key| key.path().into()).collect());
-    let has_tables = takes_access(call.query);
-    let has_remarks = has_tables || takes_remarks(call.query);
+    let has_tables = spec.flags.access;
+    let has_remarks = has_tables || spec.flags.remarks;
     let status = queries::calculate(move |may_continue| {
         let changed = (!changes.is_empty()).then(|| stored.policy.with_changes(changes));
         let prepared = changed.as_ref().unwrap_or(&stored.policy);
@@ -200,8 +175,8 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
     if let ([host], true) = (&mut status.hosts[..], spec.audit) {
         audit::add(api, host, status.revision).await?;
     }
-    let status = if takes_view_fields(call.query) { status } else { without_view_fields(status) };
-    queries::created("Exposure", &json!({}), &status)
+    let status = if spec.flags.view { status } else { without_view_fields(status) };
+    queries::created(ExposureRequest::KIND, &status)
 }
 
 /// A script gets no plan, so its preview has the commands that the plan would print for Kubernetes.

@@ -11,39 +11,22 @@ use appliance_analysis::access::AccessChange;
 use appliance_analysis::evaluator::Changes;
 use appliance_analysis::policy_tests::{CaseReport, Check};
 use appliance_analysis::released::impact::RuleImpact;
-use appliance_protocol::queries::impact::{ImpactStatus, JoinImpact, SeverStatus, TrialImpact};
+use appliance_protocol::queries::QueryKind;
+use appliance_protocol::queries::impact::{
+    ImpactFlags, ImpactRequest, ImpactStatus, JoinImpact, SeverRequest, SeverStatus, TrialImpact, WantedPlan,
+};
 use appliance_protocol::queries::plan::PlanStatus;
 use appliance_registry::error::ApiError;
 use appliance_registry::expanded_change::{ExpandedChange, States};
 use appliance_registry::options::Freshness;
 use appliance_registry::policy_cache::changes;
-use appliance_resources::{Status, TrialDeletion};
+use appliance_resources::Status;
 use bytes::Bytes;
-use serde::Deserialize;
-use serde_json::Value;
 
 use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::queries::plan::answers::AskedHosts;
-use crate::queries::{
-    self, EmptySpec, connections, effects, login_check, plan, ssh_access, stopped_working, traffic,
-};
-use crate::request::options::{WantedPlan, wanted_plan, wants_observed};
-
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct ImpactSpec {
-    /// Objects that are created, or that replace the stored ones.
-    objects: Vec<Value>,
-    delete: Vec<TrialDeletion>,
-    /// Only asks for the warnings that `ctl` prints before a write. No other node is asked.
-    #[serde(rename = "sshOnly")]
-    ssh_only: bool,
-    /// Only asks which recent flows this trial denies.
-    trial: Option<String>,
-    /// Only asks for the effect that the join of this host has had: its warnings, or its plan.
-    joined: Option<String>,
-}
+use crate::queries::{self, connections, effects, login_check, plan, ssh_access, stopped_working, traffic};
 
 /// A change with the states that all parts of the response compare.
 struct PreparedChange {
@@ -56,34 +39,35 @@ struct PreparedChange {
 }
 
 pub(crate) async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
-    let ImpactSpec { objects, delete, ssh_only, trial, joined } = queries::read_spec(call, "Impact", body)?;
-    let wants_only_plan = wanted_plan(call.query) == WantedPlan::Only;
+    let ImpactRequest { objects, delete, ssh_only, trial, joined, flags } =
+        queries::read_request(call, body)?;
+    let wants_only_plan = flags.plan == WantedPlan::Only;
     if let Some(name) = trial {
-        if wants_observed(call.query) {
-            return Box::pin(stopped_working::of_trial(api, call, &name)).await;
+        if flags.observed {
+            return Box::pin(stopped_working::of_trial(api, call, &name, flags.decisive)).await;
         }
         return Box::pin(of_trial(api, call, name)).await;
     }
     if let Some(host) = joined {
         if wants_only_plan && let Some(join) = api.registry.expand_join(&host)? {
-            return Box::pin(only_plan(api, call, join)).await;
+            return Box::pin(only_plan(api, call, join, flags)).await;
         }
         let warnings = Box::pin(effects::of_join(&api.registry, &host)).await?;
-        return queries::created("Impact", &EmptySpec {}, &JoinImpact { warnings });
+        return queries::created(ImpactRequest::KIND, &JoinImpact { warnings });
     }
 
     let changes = changes::of_request(&objects, &delete)?;
     if ssh_only {
-        return Box::pin(login_check::before_write(api, call, changes)).await;
+        return Box::pin(login_check::before_write(api, call, changes, flags)).await;
     }
 
     api.registry.wait_until_fresh(Freshness::Latest).await?;
     let change = api.registry.expand(changes)?;
     api.registry.check_preview(&change.changes).await?;
     if wants_only_plan {
-        Box::pin(only_plan(api, call, change)).await
+        Box::pin(only_plan(api, call, change, flags)).await
     } else {
-        Box::pin(all_parts(api, call, change)).await
+        Box::pin(all_parts(api, call, change, flags)).await
     }
 }
 
@@ -99,26 +83,26 @@ async fn of_trial(api: &Api, call: &Call<'_>, name: String) -> Answer {
         let after = queries::calculate(move |_| stored.policy.with_changes(changes)).await?;
         flows = traffic::for_response(api, call, flows, after.into()).await?;
     }
-    queries::created("Impact", &EmptySpec {}, &TrialImpact { flows })
+    queries::created(ImpactRequest::KIND, &TrialImpact { flows })
 }
 
 /// Asks only the hosts that the change concerns.
-async fn only_plan(api: &Api, call: &Call<'_>, change: ExpandedChange) -> Answer {
+async fn only_plan(api: &Api, call: &Call<'_>, change: ExpandedChange, flags: ImpactFlags) -> Answer {
     let PreparedChange { change, states, revision, concerned } =
-        PreparedChange::new(api, call, change).await?;
+        PreparedChange::new(api, change, flags.plan).await?;
 
     let asked = AskedHosts { for_traffic: concerned.clone().unwrap_or_default(), for_plan: concerned };
     let (answers, tests) =
         tokio::try_join!(asked.ask(api, call, &change, revision), broken_tests(states.clone()))?;
 
-    let plan = plan::make(api, call, &change, states, answers).await?;
-    queries::created("Impact", &EmptySpec {}, &PlanStatus { plan, tests })
+    let plan = plan::make(api, call, &change, states, answers, flags).await?;
+    queries::created(ImpactRequest::KIND, &PlanStatus { plan, tests })
 }
 
 /// Asks all hosts, because the response also lists the connections that are denied without the change.
-async fn all_parts(api: &Api, call: &Call<'_>, change: ExpandedChange) -> Answer {
+async fn all_parts(api: &Api, call: &Call<'_>, change: ExpandedChange, flags: ImpactFlags) -> Answer {
     let PreparedChange { change, states, revision, concerned } =
-        PreparedChange::new(api, call, change).await?;
+        PreparedChange::new(api, change, flags.plan).await?;
     let wants_plan = concerned.is_some();
 
     let States { before, after } = states.clone();
@@ -146,13 +130,17 @@ async fn all_parts(api: &Api, call: &Call<'_>, change: ExpandedChange) -> Answer
         flows: Some(traffic::for_response(api, call, answers.flows.clone(), states.after.clone()).await?),
         tests,
         needs_trial: Some(needs_trial),
-        plan: if wants_plan { Some(plan::make(api, call, &change, states, answers).await?) } else { None },
+        plan: if wants_plan {
+            Some(plan::make(api, call, &change, states, answers, flags).await?)
+        } else {
+            None
+        },
     };
-    queries::created("Impact", &EmptySpec {}, &status)
+    queries::created(ImpactRequest::KIND, &status)
 }
 
 impl PreparedChange {
-    async fn new(api: &Api, call: &Call<'_>, change: ExpandedChange) -> Result<PreparedChange, ApiError> {
+    async fn new(api: &Api, change: ExpandedChange, plan: WantedPlan) -> Result<PreparedChange, ApiError> {
         let stored = api.registry.policy().await?;
         for (key, object) in &change.changes {
             let exists = stored.records.contains_key(key)
@@ -163,7 +151,7 @@ impl PreparedChange {
             }
         }
 
-        let wants_plan = wanted_plan(call.query) != WantedPlan::None;
+        let wants_plan = plan != WantedPlan::None;
         let members = traffic::members(api)?;
         let calculation = queries::calculate(move |may_continue| {
             let states = change.states_with(&stored.policy, Changes::new());
@@ -188,7 +176,7 @@ fn cancelled() -> Status {
 }
 
 pub(crate) async fn sever(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
-    let spec: EmptySpec = queries::read_spec(call, "Sever", body)?;
+    let _: SeverRequest = queries::read_request(call, body)?;
     let purpose = match call.write_options("CreateOptions")?.dry_run {
         true => Purpose::Preview { objects: Vec::new(), delete: Vec::new() },
         false => Purpose::Sever,
@@ -197,5 +185,5 @@ pub(crate) async fn sever(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let revision = api.registry.reader().revision().0;
     let answers = connections::ask(api, call, traffic::members(api)?, revision, purpose).await?;
     let connections = connections::summary(&answers);
-    queries::created("Sever", &spec, &SeverStatus { revision, connections })
+    queries::created(SeverRequest::KIND, &SeverStatus { revision, connections })
 }

@@ -1,7 +1,4 @@
 //! The check that `ctl` requests before each write: an Impact with `sshOnly`.
-//!
-//! An older node refuses unknown fields of the spec, so the options are parameters. `effects=true` adds the warnings that a command gets
-//! with its response, `risk=true` adds the result as a value, and `trial=true` the reasons for a trial that hold for everybody.
 
 use std::io;
 use std::time::Duration;
@@ -12,6 +9,8 @@ use appliance_agent::own_network;
 use appliance_analysis::effects::Change;
 use appliance_analysis::evaluator::Changes;
 use appliance_cluster::host;
+use appliance_protocol::queries::QueryKind;
+use appliance_protocol::queries::impact::{ImpactFlags, ImpactRequest};
 use appliance_protocol::queries::login_check::LoginCheck;
 use appliance_registry::error::ApiError;
 use appliance_registry::expanded_change::{ExpandedChange, States};
@@ -22,27 +21,23 @@ use tokio::time::timeout;
 use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::queries::effects::Baseline;
-use crate::queries::{self, EmptySpec, ssh_access};
+use crate::queries::{self, ssh_access};
 
 /// How long a write waits for the check, including the wait for a free thread.
 const TIME_LIMIT: Duration = Duration::from_secs(10);
 
 /// The warnings that `ctl` prints before a write. The one about the operator comes first.
-pub(super) async fn before_write(api: &Api, call: &Call<'_>, changes: Changes) -> Answer {
-    let has_parameter = |wanted| call.query.split('&').any(|parameter| parameter == wanted);
+pub(super) async fn before_write(api: &Api, call: &Call<'_>, changes: Changes, flags: ImpactFlags) -> Answer {
     let expanded = api.registry.expand(changes)?;
     api.registry.check_preview(&expanded.changes).await?;
-    let change = has_parameter("effects=true").then(|| Change::of_manifests(expanded.changes.clone()));
+    let change = flags.effects.then(|| Change::of_manifests(expanded.changes.clone()));
 
-    let for_trial = has_parameter("trial=true").then(|| expanded.clone());
+    let for_trial = flags.trial.then(|| expanded.clone());
 
     // Without a risk, a client would take an empty result for a safe one. So it waits, and gets the error.
     let check = check_logins(api, call, expanded);
-    let mut status = if has_parameter("risk=true") {
-        or_unknown(check).await
-    } else {
-        LoginCheck { risk: None, ..check.await? }
-    };
+    let mut status =
+        if flags.risk { or_unknown(check).await } else { LoginCheck { risk: None, ..check.await? } };
 
     if let Some(change) = for_trial {
         let stored = api.registry.policy().await?;
@@ -58,7 +53,7 @@ pub(super) async fn before_write(api: &Api, call: &Call<'_>, changes: Changes) -
             Baseline::read(&api.registry, Changes::new(), prepared::now(api.registry.reader())).await;
         status.warnings.extend(baseline.warnings(change).await);
     }
-    queries::created("Impact", &EmptySpec {}, &status)
+    queries::created(ImpactRequest::KIND, &status)
 }
 
 pub(crate) async fn or_unknown(check: impl Future<Output = Result<LoginCheck, ApiError>>) -> LoginCheck {

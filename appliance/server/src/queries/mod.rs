@@ -1,6 +1,7 @@
 //! What the kinds have in common that can only be created: `Trace`, `Impact`, `Traffic` and the others in this folder.
 //!
-//! Nothing is stored. The answer is the same object with a `status`, as for a SelfSubjectAccessReview.
+//! Nothing is stored. The response is an object of the same kind with a `status`, as for a SelfSubjectAccessReview. The requests and the
+//! responses are declared in [`appliance_protocol::queries`].
 
 mod audit;
 mod blocks;
@@ -20,13 +21,13 @@ pub(crate) mod traffic;
 use std::time::Duration;
 
 use appliance_analysis::tracer::KINDS;
+use appliance_protocol::queries::QueryKind;
 use appliance_registry::error::{ApiError, unavailable};
 use appliance_registry::parallel::{self, MayContinue};
 use appliance_resources::{Kind, Status};
 use bytes::Bytes;
 use http::StatusCode;
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -48,19 +49,14 @@ static WAITING: Semaphore = Semaphore::const_new(32);
 /// How long a request waits for one of these threads.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// The `spec` of a kind without fields.
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct EmptySpec {}
-
 /// A response. Its status can have megabytes, so it is written without a copy as a `Value`.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Created<'a, Spec, Outcome> {
+struct Created<'a, Outcome> {
     kind: &'a str,
     api_version: &'a str,
     metadata: Value,
-    spec: &'a Spec,
+    spec: Value,
     status: &'a Outcome,
 }
 
@@ -84,13 +80,14 @@ pub(crate) fn authorise_operator(call: &Call<'_>, action: &str) -> Result<(), Ap
     Err(Status::forbidden_path(message).into())
 }
 
-pub(crate) fn read_spec<Spec: DeserializeOwned>(
-    call: &Call<'_>,
-    kind: &str,
-    body: &Bytes,
-) -> Result<Spec, ApiError> {
-    let spec = read_object(call, kind, body)?.get_mut("spec").map_or_else(|| json!({}), Value::take);
-    Ok(serde_json::from_value(spec).map_err(|error| Status::bad_request(format!("spec: {error}")))?)
+/// Reads the `spec` of a query from the body, and its flags from the URL.
+fn read_request<Q: QueryKind>(call: &Call<'_>, body: &Bytes) -> Result<Q, ApiError> {
+    let spec = read_object(call, Q::KIND, body)?.get_mut("spec").map_or_else(|| json!({}), Value::take);
+    let mut request: Q =
+        serde_json::from_value(spec).map_err(|error| Status::bad_request(format!("spec: {error}")))?;
+
+    request.read_flags(call.query);
+    Ok(request)
 }
 
 /// Decodes the body, and checks its kind.
@@ -119,7 +116,12 @@ pub(crate) async fn calculate<T: Send + 'static>(
     Ok(parallel::calculate(move |may_continue| (work(may_continue), permit).0).await?)
 }
 
-pub(crate) fn created(kind: &str, spec: &impl Serialize, status: &impl Serialize) -> Answer {
+/// The response to a query, with an empty `spec`.
+pub(crate) fn created(kind: &str, status: &impl Serialize) -> Answer {
+    created_with_spec(kind, json!({}), status)
+}
+
+fn created_with_spec(kind: &str, spec: Value, status: &impl Serialize) -> Answer {
     let metadata = json!({"creationTimestamp": null});
     let object = Created { kind, api_version: API_VERSION, metadata, spec, status };
     Ok(response::json(StatusCode::CREATED, &object))

@@ -6,7 +6,8 @@ use appliance_agent::traffic::{Reply, RuleUse, Subject};
 use appliance_dataplane::policy::endpoint_selector;
 use appliance_dataplane::traffic::rule_id;
 use appliance_planner::as_command;
-use appliance_protocol::queries::rule_usage::{PolicyUsage, RuleMatches, RuleUsageStatus};
+use appliance_protocol::queries::QueryKind;
+use appliance_protocol::queries::rule_usage::{PolicyUsage, RuleMatches, RuleUsageRequest, RuleUsageStatus};
 use appliance_registry::error::ApiError;
 use appliance_registry::policy_cache::prepared::CachedPolicy;
 use appliance_registry::stored;
@@ -18,8 +19,6 @@ use appliance_resources::rule_text::{RuleText, selector_text};
 use appliance_resources::{AnyResource, Kind, PolicySpec, PolicyType, ResourceKey, Rule};
 use appliance_storage::{Key, Reader};
 use bytes::Bytes;
-use serde::Deserialize;
-use serde_json::json;
 
 use crate::api::{Answer, Api};
 use crate::call::Call;
@@ -30,18 +29,6 @@ const POLICIES_MAX: usize = 1_000;
 
 /// After this time without a match, a rule is marked as unused.
 const UNUSED_SECONDS: u32 = 30 * 24 * 60 * 60;
-
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
-struct Spec {
-    /// A part of the name, the tier, the selector, the command or the comment, or a port.
-    text: String,
-    /// Only the policies with a rule that has not matched for this time.
-    unused_seconds: Option<u32>,
-    only_staged: bool,
-    offset: usize,
-    limit: Option<usize>,
-}
 
 /// The matches of one rule on all hosts that have it.
 #[derive(Clone, Copy)]
@@ -70,7 +57,7 @@ struct Context<'a> {
 }
 
 pub(crate) async fn rule_usage(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
-    let spec: Spec = queries::read_spec(call, "RuleUsage", body)?;
+    let spec: RuleUsageRequest = queries::read_request(call, body)?;
     let (stored, reader) = (api.registry.policy().await?, api.registry.reader().clone());
     let (staged, limit) = (staged(&reader)?, spec.limit.unwrap_or(POLICIES_MAX).min(POLICIES_MAX));
     // Which policies are unused is known only from all rules.
@@ -105,7 +92,7 @@ pub(crate) async fn rule_usage(api: &Api, call: &Call<'_>, body: &Bytes) -> Answ
             unknown: answers.unknown,
         }
     });
-    queries::created("RuleUsage", &json!({}), &status.await?)
+    queries::created(RuleUsageRequest::KIND, &status.await?)
 }
 
 impl Answers {
@@ -147,7 +134,11 @@ fn staged(reader: &Reader) -> Result<Vec<AnyResource>, ApiError> {
 }
 
 /// The policies that fit the filter, in the order in which a packet meets them.
-fn wanted<'a>(stored: &'a CachedPolicy, staged: &'a [AnyResource], spec: &Spec) -> Vec<&'a AnyResource> {
+fn wanted<'a>(
+    stored: &'a CachedPolicy,
+    staged: &'a [AnyResource],
+    spec: &RuleUsageRequest,
+) -> Vec<&'a AnyResource> {
     let mut tiers = BTreeMap::new();
     for object in stored.policy.of_kind(Kind::Tier) {
         let AnyResource::Tier(tier) = object else { continue };

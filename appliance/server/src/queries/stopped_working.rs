@@ -8,7 +8,8 @@ use appliance_agent::traffic::{Reply, Subject};
 use appliance_analysis::access::AccessChange;
 use appliance_analysis::evaluator::Changes;
 use appliance_analysis::traffic::{Adviser, Names, StoppedFlow, StoppedWorking};
-use appliance_protocol::queries::impact::ObservedImpact;
+use appliance_protocol::queries::QueryKind;
+use appliance_protocol::queries::impact::{ImpactRequest, ObservedImpact};
 use appliance_registry::error::ApiError;
 use appliance_registry::expanded_change::States;
 use appliance_registry::open_trial;
@@ -19,20 +20,18 @@ use time::OffsetDateTime;
 use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::enforcement::silent_hosts;
-use crate::queries::{self, EmptySpec, traffic};
-use crate::request::options::is_decisive;
+use crate::queries::{self, traffic};
 
 /// Upper limit for the flows of each host, and for those in the response.
 const FLOWS_MAX: usize = 20;
 
-pub(super) async fn of_trial(api: &Api, call: &Call<'_>, name: &str) -> Answer {
-    let is_decisive = is_decisive(call.query);
+pub(super) async fn of_trial(api: &Api, call: &Call<'_>, name: &str, is_decisive: bool) -> Answer {
     if is_decisive {
         api.registry.wait_until_fresh(Freshness::Latest).await?;
     }
     let open = open_trial::read(api.registry.reader())?.filter(|open| open.value.name == name);
     let Some(open) = open else {
-        return queries::created("Impact", &EmptySpec {}, &ObservedImpact { stopped_working: None });
+        return queries::created(ImpactRequest::KIND, &ObservedImpact { stopped_working: None });
     };
 
     let mut stopped = ask_hosts(api, open.revision.0, is_decisive).await?;
@@ -42,7 +41,7 @@ pub(super) async fn of_trial(api: &Api, call: &Call<'_>, name: &str) -> Answer {
     if needs_concerned || !stopped.flows.is_empty() {
         stopped = describe(api, name, stopped, needs_concerned).await?;
     }
-    queries::created("Impact", &EmptySpec {}, &ObservedImpact { stopped_working: Some(stopped) })
+    queries::created(ImpactRequest::KIND, &ObservedImpact { stopped_working: Some(stopped) })
 }
 
 /// It does not wait for the hosts that are known to be down.

@@ -10,22 +10,21 @@ use appliance_agent::traffic::{PendingChange, Reply, Request, SECONDS_KEPT, Subj
 use appliance_analysis::diagnosis::{Diagnosis, Inquiry, OpenedPorts};
 use appliance_analysis::tracer::PreparedPolicy;
 use appliance_analysis::traffic::{
-    Adviser, Filter, Flow, Listening, Names, Observation, PeerGroups, Places, flow_way,
+    Adviser, Flow, Listening, Names, Observation, PeerGroups, Places, flow_way,
 };
-use appliance_protocol::queries::traffic::{Suggestion, TrafficStatus};
+use appliance_protocol::queries::QueryKind;
+use appliance_protocol::queries::traffic::{Suggestion, SuggestionRequest, TrafficRequest, TrafficStatus};
 use appliance_registry::error::ApiError;
 use appliance_resources::expiry::Time;
 use appliance_resources::protection::Outgoing;
 use appliance_resources::rule_text::selector_text;
 use appliance_resources::{AnyResource, Kind, Message, Selector, Status};
 use bytes::Bytes;
-use serde::Deserialize;
 use time::OffsetDateTime;
 
 use crate::api::{Answer, Api};
 use crate::call::Call;
-use crate::queries::{self, EmptySpec};
-use crate::request::options::{takes_advice, takes_interfaces, takes_names};
+use crate::queries;
 use crate::{host_facts, host_services};
 
 /// Upper limit for the flows in a response.
@@ -44,25 +43,6 @@ const FLOWS_OF_HOST_MIN: usize = 20;
 /// Upper limit for the further hosts that a suggestion asks for their listeners.
 const PEERS_MAX: usize = 64;
 
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct TrafficSpec {
-    /// The names of members. Without any, all.
-    hosts: BTreeSet<String>,
-    filter: Filter,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct SuggestionSpec {
-    /// For the HostEndpoints.
-    selector: String,
-    /// Only the flows that were seen within this time.
-    seconds: u32,
-    /// Whether hosts whose outgoing connections are open get rules for them too.
-    outgoing: bool,
-}
-
 /// Root on a restricted host is only a viewer, but that host has no records except its own.
 pub(crate) fn authorise(api: &Api, call: &Call<'_>) -> Result<(), ApiError> {
     if api.cluster().restricted && call.caller.is_at_socket() {
@@ -72,7 +52,7 @@ pub(crate) fn authorise(api: &Api, call: &Call<'_>) -> Result<(), ApiError> {
 }
 
 pub(crate) async fn flows(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
-    let TrafficSpec { mut hosts, mut filter } = queries::read_spec(call, "Traffic", body)?;
+    let TrafficRequest { mut hosts, mut filter, flags } = queries::read_request(call, body)?;
     let members = members(api)?;
     if let Some(unknown) = hosts.difference(&members).next() {
         let message = Message::from(format!("no member has the name {unknown}; "))
@@ -90,12 +70,12 @@ pub(crate) async fn flows(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
 
     let port = filter.port.map(|port| OpenedPorts::of_question(&hosts, filter.protocol, port));
     let status = collect(api, hosts, Subject::Flows(filter), limit).await?;
-    let status = if takes_advice(call.query) {
+    let status = if flags.advice {
         Box::pin(with_obstacles(api, status, port.unwrap_or_default())).await?
     } else {
         without_advice(status)
     };
-    queries::created("Traffic", &EmptySpec {}, &status)
+    queries::created(TrafficRequest::KIND, &status)
 }
 
 /// Says for the first flows with advice whether that advice is enough, and for the `asked` port whether its program refuses clients.
@@ -216,7 +196,7 @@ async fn collect(
 }
 
 pub(crate) async fn suggestion(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
-    let spec: SuggestionSpec = queries::read_spec(call, "Suggestion", body)?;
+    let spec: SuggestionRequest = queries::read_request(call, body)?;
     let selector: Selector =
         spec.selector.parse().map_err(|error| Status::bad_field("spec.selector", format!("{error}")))?;
     let stored = api.registry.policy().await?;
@@ -257,7 +237,6 @@ pub(crate) async fn suggestion(api: &Api, call: &Call<'_>, body: &Bytes) -> Answ
     }
 
     let reader = api.registry.reader().clone();
-    let names_places = takes_interfaces(call.query);
     let suggestion = queries::calculate(move |_| {
         let groups = PeerGroups::new(&stored.policy);
         for (host, observation) in &mut observations {
@@ -269,16 +248,16 @@ pub(crate) async fn suggestion(api: &Api, call: &Call<'_>, body: &Bytes) -> Answ
         }
 
         let stored = stored.with_bans(&reader, observations.values().flat_map(Observation::clients))?;
-        let places = names_places.then(|| Places::new(&stored.policy));
+        let places = spec.flags.interfaces.then(|| Places::new(&stored.policy));
         let suggestion =
             Suggestion::new(&Names::new(&stored.policy), &observations, outgoing, places.as_ref());
         Ok::<_, ApiError>(Suggestion { unknown, ..suggestion })
     });
     let mut suggestion = suggestion.await??;
-    if !takes_names(call.query) {
+    if !spec.flags.names {
         suggestion.omit_names();
     }
-    queries::created("Suggestion", &EmptySpec {}, &suggestion)
+    queries::created(SuggestionRequest::KIND, &suggestion)
 }
 
 /// A host that does not answer is left out.

@@ -9,6 +9,15 @@ pub(crate) mod options;
 pub(crate) mod path;
 pub(crate) mod protobuf;
 
+use appliance_protocol::flags::is_true;
+use appliance_protocol::queries::exposure::ExposureRequest;
+use appliance_protocol::queries::impact::{ImpactRequest, SeverRequest};
+use appliance_protocol::queries::rule_usage::RuleUsageRequest;
+use appliance_protocol::queries::test_run::TestRunRequest;
+use appliance_protocol::queries::trace::TraceRequest;
+use appliance_protocol::queries::traffic::{SuggestionRequest, TrafficRequest};
+use appliance_protocol::queries::{QueryKind, identity};
+use appliance_protocol::{command, transaction};
 use appliance_resources::{Kind, ResourceKey};
 use http::Method;
 
@@ -173,17 +182,17 @@ static FIXED: [(&str, Target, Method); 24] = [
     ("/openapi/v3", Target::OpenApiV3, Method::GET),
     ("/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", Target::Review(Review::Access), Method::POST),
     ("/apis/authorization.k8s.io/v1/selfsubjectrulesreviews", Target::Review(Review::Rules), Method::POST),
-    ("/apis/authentication.k8s.io/v1/selfsubjectreviews", Target::Review(Review::Identity), Method::POST),
-    ("/apis/appliance/v1/transactions", Target::Transaction, Method::POST),
-    ("/apis/appliance/v1/traces", Target::Trace, Method::POST),
-    ("/apis/appliance/v1/testruns", Target::TestRun, Method::POST),
-    ("/apis/appliance/v1/impacts", Target::Impact, Method::POST),
-    ("/apis/appliance/v1/exposures", Target::Exposure, Method::POST),
-    ("/apis/appliance/v1/traffics", Target::Traffic, Method::POST),
-    ("/apis/appliance/v1/suggestions", Target::Suggestion, Method::POST),
-    ("/apis/appliance/v1/ruleusages", Target::RuleUsage, Method::POST),
-    ("/apis/appliance/v1/commands", Target::Command, Method::POST),
-    ("/apis/appliance/v1/severs", Target::Sever, Method::POST),
+    (identity::PATH, Target::Review(Review::Identity), Method::POST),
+    (transaction::PATH, Target::Transaction, Method::POST),
+    (TraceRequest::PATH, Target::Trace, Method::POST),
+    (TestRunRequest::PATH, Target::TestRun, Method::POST),
+    (ImpactRequest::PATH, Target::Impact, Method::POST),
+    (ExposureRequest::PATH, Target::Exposure, Method::POST),
+    (TrafficRequest::PATH, Target::Traffic, Method::POST),
+    (SuggestionRequest::PATH, Target::Suggestion, Method::POST),
+    (RuleUsageRequest::PATH, Target::RuleUsage, Method::POST),
+    (command::PATH, Target::Command, Method::POST),
+    (SeverRequest::PATH, Target::Sever, Method::POST),
     // `kubectl auth whoami` 1.27 uses the beta version.
     (
         "/apis/authentication.k8s.io/v1beta1/selfsubjectreviews",
@@ -299,11 +308,6 @@ fn verb(method: &Method, named: bool, query: &str) -> Option<Verb> {
 
 fn is_watch(query: &str) -> bool {
     form_urlencoded::parse(query.as_bytes()).any(|(key, value)| key == "watch" && is_true(&value))
-}
-
-/// Whether a flag is set, as Kubernetes reads it: present and not false.
-pub(crate) fn is_true(value: &str) -> bool {
-    !matches!(value, "false" | "False" | "FALSE" | "f" | "F" | "0")
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use appliance_protocol::enforcement::EnforcementQuery;
+use appliance_protocol::flags::{first_value, is_true};
 use appliance_registry::error::ApiError;
 use appliance_registry::options::{DeleteOptions, FieldValidation, Freshness, WriteOptions};
 use appliance_registry::selection::Selection;
@@ -17,7 +18,6 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::continue_token::ContinueToken;
-use super::is_true;
 
 /// The rule that an option broke, as Kubernetes names it in the causes of a 422.
 #[derive(Clone, Copy)]
@@ -93,13 +93,13 @@ impl<'q> Query<'q> {
             .map(|(_, value)| value)
     }
 
-    /// The value of a parameter, if it is not empty. The first of several values counts, as in Go.
+    /// The value of a parameter, if it is not empty.
     fn get(self, name: &str) -> Option<Cow<'q, str>> {
-        self.values(name).next().filter(|value| !value.is_empty())
+        first_value(self.0, name).filter(|value| !value.is_empty())
     }
 
     fn flag(self, name: &str) -> Option<bool> {
-        self.values(name).next().map(|value| is_true(&value))
+        first_value(self.0, name).map(|value| is_true(&value))
     }
 
     fn selection(self, kind: Kind) -> Result<Selection, ApiError> {
@@ -217,41 +217,6 @@ pub(crate) fn list_options(kind: Kind, query: &str) -> Result<ListOptions, ApiEr
     })
 }
 
-/// Whether a client that asks for a suggestion knows the field `domains`.
-pub(crate) fn takes_names(query: &str) -> bool {
-    Query(query).flag("names").unwrap_or(false)
-}
-
-/// Whether a client that asks for a suggestion keeps the `interfaces` of a rule when it writes a command.
-pub(crate) fn takes_interfaces(query: &str) -> bool {
-    Query(query).flag("interfaces").unwrap_or(false)
-}
-
-/// Whether the client of a trace asks for the hosts that lack the current rules.
-pub(crate) fn takes_lagging(query: &str) -> bool {
-    Query(query).flag("lagging").unwrap_or(false)
-}
-
-/// Whether the client reads the `advice` of a flow. Version 0.5.0 refuses a flow with an unknown field that is no string.
-pub(crate) fn takes_advice(query: &str) -> bool {
-    Query(query).flag("advice").unwrap_or(false)
-}
-
-/// Whether the client of an Impact asks what the kernel has dropped during a trial.
-pub(crate) fn wants_observed(query: &str) -> bool {
-    Query(query).flag("observed").unwrap_or(false)
-}
-
-/// Whether the client decides about the trial by that response.
-pub(crate) fn is_decisive(query: &str) -> bool {
-    Query(query).flag("decisive").unwrap_or(false)
-}
-
-/// Whether the confirmation of a trial comes from `--keep-if-quiet`.
-pub(crate) fn confirms_as_quiet(query: &str) -> bool {
-    Query(query).flag("quiet").unwrap_or(false)
-}
-
 pub(crate) fn enforcement_query(query: &str) -> Result<EnforcementQuery, ApiError> {
     let query = Query(query);
     let revision = |name| {
@@ -261,39 +226,6 @@ pub(crate) fn enforcement_query(query: &str) -> Result<EnforcementQuery, ApiErro
 
     let only_silent = query.flag("onlySilent") == Some(true);
     Ok(EnforcementQuery { after: revision("after")?, revision: revision("revision")?, only_silent })
-}
-
-/// Whether the client reads the fields that only a view needs, such as those of an Exposure that repeat other ones in its form.
-pub(crate) fn takes_view_fields(query: &str) -> bool {
-    Query(query).flag("view").unwrap_or(false)
-}
-
-/// Whether the client asks for the remarks of each host in an Exposure, without the tables.
-pub(crate) fn takes_remarks(query: &str) -> bool {
-    Query(query).flag("remarks").unwrap_or(false)
-}
-
-/// Whether the client asks for the table of access of each host in an Exposure.
-pub(crate) fn takes_access(query: &str) -> bool {
-    Query(query).flag("access").unwrap_or(false)
-}
-
-/// Whether the response to an Impact has a plan.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum WantedPlan {
-    None,
-    /// Beside the other parts.
-    Also,
-    /// In place of the verdicts, the connections and the flows.
-    Only,
-}
-
-pub(crate) fn wanted_plan(query: &str) -> WantedPlan {
-    match Query(query).get("plan").as_deref() {
-        Some("only") => WantedPlan::Only,
-        Some(value) if is_true(value) => WantedPlan::Also,
-        _ => WantedPlan::None,
-    }
 }
 
 pub(crate) fn watch_options(kind: Kind, query: &str) -> Result<WatchOptions, ApiError> {

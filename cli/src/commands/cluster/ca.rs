@@ -2,12 +2,12 @@
 
 use appliance_protocol::ca::{CaStatus, Rotate};
 use appliance_protocol::path;
+use appliance_protocol::request::Request;
 use appliance_resources::Message;
 use serde_json::Value;
 
 use super::args::{Ca, CaRotate, OutputFormat};
 use super::{administer, confirm, get, render, screen_for};
-use crate::client::route::Admin;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::facts::ca;
@@ -33,7 +33,7 @@ async fn rotate(args: &CaRotate, env: &mut Environment) -> Result<ExitStatus, Co
         confirm(env, args.yes, &question)?;
     }
     let wanted = Rotate { finish: args.finish, force: args.force };
-    let answer = administer(&client, Admin::RotateAuthority, &wanted).await?;
+    let answer = administer(&client, &wanted.with_json_response()).await?;
     print(env, &answer, args.format.output)
 }
 

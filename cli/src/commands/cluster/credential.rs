@@ -1,12 +1,12 @@
 //! `credential`: lists and revokes the certificates and bearer tokens of kubeconfigs.
 
-use appliance_protocol::credentials::{CredentialInfo, CredentialKind, List, Revocation, unrecorded_note};
+use appliance_protocol::credentials::{
+    self, CredentialInfo, CredentialKind, List, Revocation, unrecorded_note,
+};
 use appliance_protocol::path;
-use serde_json::json;
 
 use super::args::{Credential, Revoke};
 use super::{administer, get, print_revocation, render, screen_for};
-use crate::client::route::Admin;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::table::Table;
@@ -29,15 +29,14 @@ pub(crate) async fn run(verb: Credential, env: &mut Environment) -> Result<ExitS
         }
         Credential::Revoke(Revoke { id: None, user, host }) => {
             let is_for_user = user.is_some();
-            let answer =
-                administer(&env.client()?, Admin::RevokeCredentials, &Revocation { user, host }).await;
+            let answer = administer(&env.client()?, &Revocation { user, host }).await;
             if is_for_user {
                 env.console.err(unrecorded_note().then("\n"));
             }
             print_revocation(env, &answer?, "The credentials are revoked.");
         }
         Credential::Revoke(Revoke { id: Some(id), .. }) => {
-            let answer = administer(&env.client()?, Admin::RevokeCredential(&id), &json!({})).await?;
+            let answer = administer(&env.client()?, &credentials::Revoke::Credential(&id)).await?;
             print_revocation(env, &answer, &format!("Credential {id} is revoked."));
         }
     }

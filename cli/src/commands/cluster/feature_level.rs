@@ -1,10 +1,9 @@
 //! `cluster raise-feature-level`: raises the feature level without the old members that are switched off.
 
-use serde_json::json;
+use appliance_protocol::members::RaiseLevel;
 
 use super::args::RaiseFeatureLevel;
 use super::{administer, cluster_status, confirm, print_message};
-use crate::client::route::Admin;
 use crate::cluster_status::advice::members_below_highest_level;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
@@ -27,7 +26,7 @@ pub(crate) async fn run(args: &RaiseFeatureLevel, env: &mut Environment) -> Resu
          until it is upgraded. The level cannot be lowered again."
     );
     confirm(env, args.yes, &question)?;
-    let answer = administer(&client, Admin::RaiseFeatureLevel, &json!({})).await?;
+    let answer = administer(&client, &RaiseLevel {}).await?;
     print_message(env, &answer, "The feature level is raised.");
     Ok(ExitStatus::Success)
 }

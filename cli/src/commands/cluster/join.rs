@@ -7,20 +7,20 @@ use appliance_analysis::exposure::HostExposure;
 use appliance_protocol::admin_plan::AdminChange;
 use appliance_protocol::members::{MemberName, Switch, Switched};
 use appliance_protocol::path;
-use appliance_protocol::queries::exposure::ExposureStatus;
-use appliance_protocol::queries::impact::JoinImpact;
+use appliance_protocol::queries::exposure::ExposureRequest;
+use appliance_protocol::queries::impact::ImpactRequest;
 use appliance_protocol::status::ClusterStatus;
 use appliance_resources::command::WarningReason;
 use appliance_resources::host::state::Protection;
 use appliance_resources::{EnforcementState, Kind, LostChanges, Message, ResourceKey};
-use serde_json::json;
 use tokio::time::{Instant, timeout};
 
 use super::args::Join;
 use super::{cluster_error, local_client, post, wait_for_status};
 use crate::client::Client;
 use crate::client::api_path::object_path;
-use crate::client::route::{DryRunOnly, Query};
+use crate::client::route::DryRunOnly;
+use crate::cluster_status;
 use crate::config::{DEFAULT_PORT, DEFAULT_SOCKET};
 use crate::enforcement::host_states;
 use crate::enforcement::node_reports::Report;
@@ -29,7 +29,6 @@ use crate::environment::offline::StoppedChange;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::closed_ports;
-use crate::response::decode;
 use crate::services::nfs;
 use crate::views::plan::PlanView;
 use crate::views::words::many;
@@ -61,7 +60,7 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
     let is_stopped = args.data_dir.is_some()
         || match client.get_without_retry(path::STATUS).await {
             Ok(status) => {
-                earlier = decode::<ClusterStatus>(&status).ok().map(|status| status.node);
+                earlier = cluster_status::read(&status).ok().map(|status| status.node);
                 false
             }
             // With another socket, the default data directory is probably not the right one either.
@@ -108,7 +107,7 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
     env.console.err(format!("Joining the cluster at {}\n", request.address));
     let activity = client.progress().begin("waiting until the cluster accepts this host");
     let before = own_exposure(&client).await.ok();
-    let mut switched: Switched = decode(&post(&client, &checked, path::SWITCH, &request).await?)?;
+    let mut switched = post(&client, &checked, &request).await?;
     if (keep_rules || discard) && !switched.summary.is_empty() {
         env.console.err(switched.summary.clone().then("\n"));
     }
@@ -125,7 +124,7 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
     if request.keep_rules && is_new_member {
         // The new member writes the rules by itself. The repeated request waits for the result.
         wait_until_member(&client, &member).await?;
-        switched = decode(&post(&client, &checked, path::SWITCH, &request).await?)?;
+        switched = post(&client, &checked, &request).await?;
     }
     if let Some(refusal) = &switched.refusal {
         return Err(CommandError::from(format!("{} has joined, but ", member.name))
@@ -218,9 +217,8 @@ fn address_and_token(args: &Join) -> Result<(String, Option<String>), Message> {
 async fn handover_summary(client: &Client, request: &Switch) -> Result<Option<Message>, CommandError> {
     // An older node has no dry run. The join itself reports any other error.
     let request = Switch { keep_rules: true, ..request.clone() };
-    let Ok(response) = post(client, &DryRunOnly, path::SWITCH, &request).await else { return Ok(None) };
+    let Ok(Switched { summary, .. }) = post(client, &DryRunOnly, &request).await else { return Ok(None) };
 
-    let Switched { summary, .. } = decode(&response)?;
     Ok(Some(summary).filter(|summary| !summary.is_empty()))
 }
 
@@ -271,13 +269,10 @@ async fn show_past_plan(
 
 /// Warns of what the labels of the new member open or close through the existing rules.
 async fn warn_of_labels(env: &mut Environment, client: &Client, host: &str) {
-    let query = json!({"spec": {"joined": host, "sshOnly": true}});
-    let Ok(Ok(response)) = timeout(WARNINGS_TIMEOUT, client.query(Query::Impacts, "", &query)).await else {
-        return;
-    };
-
-    let JoinImpact { warnings } = decode(&response["status"]).unwrap_or_default();
-    env.console.warn_of(&warnings);
+    if let Ok(Ok(impact)) = timeout(WARNINGS_TIMEOUT, client.query(&ImpactRequest::join_warnings(host))).await
+    {
+        env.console.warn_of(&impact.warnings);
+    }
 }
 
 /// The host has joined, so a failure of the query is only a warning.
@@ -299,13 +294,11 @@ async fn warn_of_closed_ports(env: &mut Environment, client: &Client, before: Op
 }
 
 async fn own_exposure(client: &Client) -> Result<HostExposure, CommandError> {
-    let query = json!({"spec": {}});
-    let Ok(response) = timeout(EXPOSURE_TIMEOUT, client.query(Query::Exposures, "", &query)).await else {
+    let Ok(response) = timeout(EXPOSURE_TIMEOUT, client.query(&ExposureRequest::default())).await else {
         return Err("the node does not respond in time".into());
     };
 
-    let status: ExposureStatus = decode(&response?["status"])?;
-    let host = status.hosts.into_iter().find(|host| host.answered);
+    let host = response?.hosts.into_iter().find(|host| host.answered);
     host.ok_or_else(|| "the node has not listed its ports".into())
 }
 

@@ -8,10 +8,8 @@ use appliance_protocol::kubeconfig::{NewCredentials, write_kubeconfig};
 use super::administer;
 use super::args::{Kubeconfig, Role};
 use super::atomic_file::AtomicFile;
-use crate::client::route::Admin;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-use crate::response::decode;
 
 pub(crate) async fn run(args: &Kubeconfig, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let role = match args.role {
@@ -26,8 +24,7 @@ pub(crate) async fn run(args: &Kubeconfig, env: &mut Environment) -> Result<Exit
     let ttl_seconds = Some(args.ttl.as_secs());
     let wanted =
         CredentialRequest { user: Some(user.into()), role: role.into(), ttl_seconds, kind, csr: None };
-    let answer = administer(&env.client()?, Admin::CreateCredential, &wanted).await?;
-    let issued: IssuedCredential = decode(&answer)?;
+    let issued = administer(&env.client()?, &wanted).await?;
     let text = kubeconfig(user, &issued)?;
     match file {
         None => env.console.out(&text),

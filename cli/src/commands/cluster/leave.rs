@@ -8,23 +8,20 @@
 use std::time::{Duration, Instant};
 
 use appliance_protocol::admin_plan::AdminChange;
-use appliance_protocol::credentials::{CredentialKind, CredentialRequest, IssuedCredential, Secret};
-use appliance_protocol::members::Opening;
-use appliance_protocol::path;
+use appliance_protocol::credentials::{CredentialKind, CredentialRequest, IssuedCredential, Revoke, Secret};
+use appliance_protocol::members::{MemberChange, Open, Opening};
 use appliance_protocol::status::{ClusterStatus, MemberRole, MemberStatus};
 use appliance_resources::{FailureCause, Kind, Message, ResourceKey};
-use serde_json::json;
 
 use super::args::Leave;
-use super::{administer, cluster_error, cluster_status, local_client, wait_for_status};
+use super::{administer, cluster_status, local_client, post, wait_for_status};
 use crate::client::Client;
-use crate::client::route::{Admin, DryRunOnly, Permit, cluster_path};
+use crate::client::route::{DryRunOnly, Permit};
 use crate::commands::stored;
 use crate::config::{self, Connection, Credentials, Remote};
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
-use crate::response::decode;
 use crate::write::gate::{Checked, Consent, Untried};
 use crate::write::writer::Writer;
 
@@ -62,7 +59,7 @@ pub(crate) async fn run(args: &Leave, env: &mut Environment) -> Result<ExitStatu
     let (other, token_id) = other_members(env, &local, own).await?;
     let left = leave(&local, &other, &checked, own, opens).await;
     // The token also expires by itself.
-    let _ = other.administer(Admin::RevokeCredential(&token_id), &json!({})).await;
+    let _ = other.administer(&Revoke::Credential(&token_id)).await;
     warnings.withdraw();
     left?;
     let state = match opens {
@@ -100,10 +97,7 @@ async fn leave(
         })?;
     }
 
-    let removed = other
-        .delete(checked, &cluster_path(path::MEMBERS, &own.id, ""), &json!({}))
-        .await
-        .map_err(cluster_error);
+    let removed = post(other, checked, &MemberChange::Remove(&own.id)).await;
     removed.map_err(|why| match opens {
         true => why
             .context(format!("{name} accepts all traffic that is not blocked, but may still be a member: ")),
@@ -129,8 +123,8 @@ async fn leave(
 async fn open(local: &Client, checked: &Checked, name: &str) -> Result<Message, CommandError> {
     let deadline = Instant::now() + WAIT_MAX;
     loop {
-        let why = match local.create(checked, path::OPEN, &json!({})).await {
-            Ok(answer) if decode::<Opening>(&answer)?.open => return Ok("It accepts all traffic.".into()),
+        let why = match local.write(checked, &Open {}).await {
+            Ok(Opening { open: true }) => return Ok("It accepts all traffic.".into()),
             Ok(_) => "its kernel still has the old rules".into(),
             Err(ClientError::Api(error)) if error.code == 404 => {
                 return Ok(Message::from("It accepts all traffic that is not blocked. ")
@@ -220,8 +214,7 @@ async fn other_members(
         kind: CredentialKind::Token,
         csr: None,
     };
-    let IssuedCredential { secret, ca, mut servers, .. } =
-        decode(&administer(local, Admin::CreateCredential, &wanted).await?)?;
+    let IssuedCredential { secret, ca, mut servers, .. } = administer(local, &wanted).await?;
     let Some(Secret::Token { id, token }) = secret else { return Err("the node returned no token".into()) };
     servers.retain(|server| !own.api.iter().any(|address| *server == format!("https://{address}")));
     let endpoints = config::endpoints(&servers.join(","))?;

@@ -1,13 +1,13 @@
 //! `member`: lists, promotes, demotes, restricts and replaces members.
 
 use appliance_protocol::admin_plan::AdminChange;
-use appliance_protocol::members::{Demotion, Preview, Replacement};
+use appliance_protocol::members::{Demotion, MemberChange, Replacement, VoteChange};
 use appliance_protocol::path;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::args::{Member, MemberNamed};
 use super::{administer, get, post, print_message, removal, render, screen_for};
-use crate::client::route::{Admin, DryRunOnly, Permit, cluster_path};
+use crate::client::route::{DryRunOnly, Permit};
 use crate::cluster_status::read;
 use crate::enforcement::host_states;
 use crate::environment::Environment;
@@ -41,11 +41,11 @@ pub(crate) async fn run(verb: Member, env: &mut Environment) -> Result<ExitStatu
             Ok(ExitStatus::Success)
         }
         Member::Promote(MemberNamed { member }) => {
-            change_vote(&member, Admin::Promote(&member), json!({}), "votes now", env).await
+            change_vote(&member, VoteChange::Promote(&member), "votes now", env).await
         }
         Member::Demote { member, replica } => {
             let result = "does not vote until you promote it";
-            change_vote(&member, Admin::Demote(&member), json!(Demotion { replica }), result, env).await
+            change_vote(&member, VoteChange::Demote(&member, Demotion { replica }), result, env).await
         }
         Member::Restrict { member, dry_run, yes } => restrict(&member, dry_run, yes, env).await,
         Member::Unrestrict { member, yes } => unrestrict(&member, yes, env).await,
@@ -57,12 +57,11 @@ pub(crate) async fn run(verb: Member, env: &mut Environment) -> Result<ExitStatu
 /// The message of the node names the new role in Raft, so a person gets `result` instead.
 async fn change_vote(
     member: &str,
-    kind: Admin<'_>,
-    request: Value,
+    request: VoteChange<'_>,
     result: &str,
     env: &mut Environment,
 ) -> Result<ExitStatus, CommandError> {
-    let answer = administer(&env.client()?, kind, &request).await?;
+    let answer = administer(&env.client()?, &request).await?;
 
     match env.console.screen() {
         Some(screen) => {
@@ -84,8 +83,7 @@ async fn restrict(
     let permit: &dyn Permit =
         if is_dry_run { &DryRunOnly } else { &untried.pass(env, Consent::if_dangerous(yes))? };
 
-    let answer =
-        post(&client, permit, &cluster_path(path::MEMBERS, member, "restrict"), &Preview::default()).await?;
+    let answer = post(&client, permit, &MemberChange::Restrict(member)).await?;
     print_message(env, &answer, format!("{member} is restricted."));
     Ok(ExitStatus::Success)
 }
@@ -95,8 +93,7 @@ async fn unrestrict(member: &str, yes: bool, env: &mut Environment) -> Result<Ex
     let change = AdminChange::Unrestrict { host: member.to_owned() };
     let checked = Untried::of_cluster(env, &client, change).await.pass(env, Consent::if_dangerous(yes))?;
 
-    let path = cluster_path(path::MEMBERS, member, "unrestrict");
-    let answer = post(&client, &checked, &path, &json!({})).await?;
+    let answer = post(&client, &checked, &MemberChange::Unrestrict(member)).await?;
     print_message(env, &answer, format!("{member} is not restricted."));
     Ok(ExitStatus::Success)
 }
@@ -111,8 +108,7 @@ async fn replace(
     let change = AdminChange::Replace { host: name.to_owned(), fingerprint: fingerprint.clone() };
     let checked = Untried::of_cluster(env, &client, change).await.pass(env, Consent::if_dangerous(yes))?;
 
-    let path = cluster_path(path::MEMBERS, name, "replace");
-    let answer = post(&client, &checked, &path, &Replacement { fingerprint }).await?;
+    let answer = post(&client, &checked, &MemberChange::Replace(name, Replacement { fingerprint })).await?;
     print_message(env, &answer, format!("{name} is replaced."));
     Ok(ExitStatus::Success)
 }

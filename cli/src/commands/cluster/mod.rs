@@ -28,19 +28,18 @@ use std::time::{Duration, Instant};
 
 use appliance_protocol::members::Done;
 use appliance_protocol::path;
+use appliance_protocol::request::{Administration, Request, Write};
 use appliance_protocol::status::ClusterStatus;
-use appliance_resources::{FailureCause, Message, Status};
-use serde::Serialize;
-use serde_json::{Value, json};
+use appliance_resources::{FailureCause, Message};
+use serde_json::Value;
 
 use super::output_format::render;
 use crate::client::Client;
-use crate::client::route::{Admin, Permit};
+use crate::client::route::Permit;
 use crate::cluster_status::read;
 use crate::environment::Environment;
-use crate::error::{ClientError, read_status};
+use crate::error::ClientError;
 use crate::exit::CommandError;
-use crate::response::decode;
 use crate::views::screen::Screen;
 
 /// The screen for the view of a command. With `-o wide`, a terminal gets the table for programs, which has all columns.
@@ -95,35 +94,31 @@ async fn get(client: &Client, path: &str) -> Result<Value, CommandError> {
 }
 
 /// Sends a request that leaves the rules alone.
-async fn administer(
+async fn administer<R: Request<Class = Administration>>(
     client: &Client,
-    kind: Admin<'_>,
-    request: &impl Serialize,
-) -> Result<Value, CommandError> {
-    client.administer(kind, &json!(request)).await.map_err(cluster_error)
+    request: &R,
+) -> Result<R::Response, CommandError> {
+    client.administer(request).await.map_err(cluster_error)
 }
 
 /// Sends a request that can change the rules of a host.
-async fn post(
+async fn post<R: Request<Class = Write>>(
     client: &Client,
     permit: &dyn Permit,
-    path: &str,
-    request: &impl Serialize,
-) -> Result<Value, CommandError> {
-    client.create(permit, path, &json!(request)).await.map_err(cluster_error)
+    request: &R,
+) -> Result<R::Response, CommandError> {
+    client.write(permit, request).await.map_err(cluster_error)
 }
 
 /// Prints the message of a response, or `otherwise` if it has none.
-fn print_message(env: &mut Environment, answer: &Value, otherwise: impl Into<Message>) {
-    let done: Done = decode(answer).unwrap_or_default();
+fn print_message(env: &mut Environment, done: &Done, otherwise: impl Into<Message>) {
     let message = if done.message.is_empty() { otherwise.into() } else { done.text() };
     env.console.say(message.then("\n"));
 }
 
 /// The same for a revocation, whose response is a `Status`. Its message has no command.
-fn print_revocation(env: &mut Environment, answer: &Value, otherwise: &str) {
-    let Status { message, .. } = read_status(answer);
-    env.console.say(format!("{}\n", if message.is_empty() { otherwise } else { &message }));
+fn print_revocation(env: &mut Environment, Done { message, .. }: &Done, otherwise: &str) {
+    env.console.say(format!("{}\n", if message.is_empty() { otherwise } else { message }));
 }
 
 /// Asks for confirmation. Without a terminal, `--yes` is required.

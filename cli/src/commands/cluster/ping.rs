@@ -3,15 +3,12 @@
 use appliance_protocol::members::{Ping, PingResult};
 
 use super::{administer, args};
-use crate::client::route::Admin;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-use crate::response::decode;
 
 pub(crate) async fn run(args: &args::Ping, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let request = Ping { timeout_ms: u64::try_from(args.timeout.as_millis()).unwrap_or(u64::MAX) };
-    let answer = administer(&env.client()?, Admin::Ping, &request).await?;
-    let PingResult { answered, missing, milliseconds } = decode(&answer)?;
+    let PingResult { answered, missing, milliseconds } = administer(&env.client()?, &request).await?;
     if missing.is_empty() {
         env.console.out(&format!("All {answered} hosts answered within {milliseconds} ms.\n"));
         return Ok(ExitStatus::Success);

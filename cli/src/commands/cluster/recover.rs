@@ -6,9 +6,8 @@
 use std::time::Duration;
 
 use appliance_protocol::admin_plan::AdminChange;
-use appliance_protocol::credentials::{IssuedToken, TokenRequest};
+use appliance_protocol::credentials::TokenRequest;
 use appliance_protocol::members::Recovery;
-use appliance_protocol::path;
 use appliance_protocol::status::{ClusterStatus, MemberRole, MemberStatus};
 use appliance_resources::Message;
 
@@ -16,12 +15,10 @@ use super::args::Recover;
 use super::token::join_command;
 use super::{administer, cluster_status, post, wait_for_status};
 use crate::client::Client;
-use crate::client::route::Admin;
 use crate::cluster_status::{RecoveryCandidate, recovery_candidate};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::table::Table;
-use crate::response::decode;
 use crate::write::gate::{Consent, Untried};
 
 /// Time limit for the restart of the node. A large store takes longer.
@@ -57,7 +54,7 @@ pub(crate) async fn run(args: &Recover, env: &mut Environment) -> Result<ExitSta
     let checked = untried.pass(env, consent)?;
 
     let wanted = Recovery { cluster: status.cluster.clone(), force: args.force };
-    post(&client, &checked, path::RECOVER, &wanted).await?;
+    post(&client, &checked, &wanted).await?;
     env.console.err(format!("{name} restarts as the only member …\n"));
     let revision = wait_until_recovered(&client).await?;
     env.console.say_either(
@@ -234,9 +231,8 @@ async fn advise_joins(
         description: "after recovery".to_string(),
         ..TokenRequest::default()
     };
-    let token = administer(client, Admin::CreateToken, &wanted).await?;
+    let issued = administer(client, &wanted).await?;
     let names = others.join(", ");
-    let issued: IssuedToken = decode(&token)?;
 
     // Scripts read the released command, which runs the node in the foreground.
     let installed = format!("{}\n  systemctl start appliance", join_command(&issued));

@@ -1,19 +1,16 @@
 //! `member remove`: for one host, for a stolen one, or for all that the node selects.
 
 use appliance_protocol::admin_plan::AdminChange;
-use appliance_protocol::members::{MemberChanged, MemberName, Preview, Removal, Removed, RemovedHost};
-use appliance_protocol::path;
+use appliance_protocol::members::{MemberChange, MemberName, Removal, Removed, RemovedHost};
 use appliance_resources::Message;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
-use serde_json::json;
 
 use super::args::MemberRemove;
-use super::{cluster_error, cluster_status, post, print_message};
-use crate::client::route::{DryRunOnly, cluster_path};
+use super::{cluster_status, post, print_message};
+use crate::client::route::DryRunOnly;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::table::Table;
-use crate::response::decode;
 use crate::views::cluster::members;
 use crate::views::words::{duration, many};
 use crate::write::gate::{Consent, Untried};
@@ -42,7 +39,7 @@ async fn remove_several(args: &MemberRemove, env: &mut Environment) -> Result<Ex
         purge: args.purge,
         dry_run: true,
     };
-    let Removed { hosts, kept } = decode(&post(&client, &DryRunOnly, path::REMOVALS, &request).await?)?;
+    let Removed { hosts, kept } = post(&client, &DryRunOnly, &request).await?;
 
     if !kept.is_empty() {
         let names = first_names(&kept, NAMED_MAX);
@@ -69,9 +66,8 @@ async fn remove_several(args: &MemberRemove, env: &mut Environment) -> Result<Ex
     let mut names = Vec::new();
     for RemovedHost { member: MemberName { id, name }, .. } in &hosts {
         let request = Removal { hosts: vec![id.clone()], dry_run: false, ..request.clone() };
-        let response = post(&client, &checked, path::REMOVALS, &request).await;
-        let removed: Removed =
-            decode(&response.map_err(|why| why.context(format!("cannot remove {name}: ")))?)?;
+        let response = post(&client, &checked, &request).await;
+        let removed = response.map_err(|why| why.context(format!("cannot remove {name}: ")))?;
 
         let result =
             if removed.hosts.is_empty() { "stays, because it does not match any more" } else { "is removed" };
@@ -147,8 +143,7 @@ async fn remove(name: &str, yes: bool, env: &mut Environment) -> Result<ExitStat
     let checked =
         Untried::of_cluster(env, &client, change).await.pass(env, Consent::always(yes, question))?;
 
-    let path = cluster_path(path::MEMBERS, &member.id, "");
-    let answer = client.delete(&checked, &path, &json!({})).await.map_err(cluster_error)?;
+    let answer = post(&client, &checked, &MemberChange::Remove(&member.id)).await?;
 
     if let Some(screen) = env.console.screen() {
         let is_restricted = status.member(&member.id).is_some_and(|member| member.restricted);
@@ -164,20 +159,17 @@ async fn remove(name: &str, yes: bool, env: &mut Environment) -> Result<ExitStat
 }
 
 async fn remove_stolen(name: &str, yes: bool, env: &mut Environment) -> Result<ExitStatus, CommandError> {
-    let (client, path) = (env.client()?, cluster_path(path::MEMBERS, name, "stolen"));
+    let client = env.client()?;
+    let request = MemberChange::RemoveStolen(name);
 
     let mut consent = Consent::Given;
     if !yes {
-        let preview: MemberChanged = decode(&post(&client, &DryRunOnly, &path, &Preview::default()).await?)?;
-        consent = Consent::Always(preview.done.text());
+        let preview = post(&client, &DryRunOnly, &request).await?;
+        consent = Consent::Always(preview.text());
     }
     let change = AdminChange::RemoveStolen { host: name.to_owned() };
     let checked = Untried::of_cluster(env, &client, change).await.pass(env, consent)?;
 
-    print_message(
-        env,
-        &post(&client, &checked, &path, &Preview::default()).await?,
-        format!("{name} is removed."),
-    );
+    print_message(env, &post(&client, &checked, &request).await?, format!("{name} is removed."));
     Ok(ExitStatus::Success)
 }

@@ -2,11 +2,10 @@
 
 use std::path::Path;
 
+use appliance_protocol::members::Reseed;
 use appliance_resources::Message;
-use serde_json::json;
 
 use super::{administer, cluster_status, confirm, print_message};
-use crate::client::route::Admin;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 
@@ -26,7 +25,7 @@ pub(crate) async fn run(
             .either("last policy", "last rules")
             .then(" meanwhile.");
     confirm(env, yes, &question)?;
-    let answer = administer(&client, Admin::Reseed, &json!({})).await?;
+    let answer = administer(&client, &Reseed {}).await?;
     let done = Message::from(format!("{name} fetches a new copy; "))
         .mention("cluster status")
         .then(" shows the progress.");

@@ -1,8 +1,7 @@
 //! `cluster resume`: the hosts that keep their last rules, because the cluster has lost changes, follow the cluster again.
 
 use appliance_protocol::admin_plan::AdminChange;
-use appliance_protocol::members::{Resume, ResumePreview};
-use appliance_protocol::path;
+use appliance_protocol::members::Resume;
 use appliance_resources::Message;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 
@@ -10,7 +9,6 @@ use super::{post, print_message};
 use crate::client::route::DryRunOnly;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-use crate::response::decode;
 use crate::write::gate::{Consent, Untried};
 
 const NOTHING_TO_DO: &str = "Nothing to do: no host reports that the cluster has lost changes.";
@@ -19,8 +17,7 @@ const LOSSES_END: &str = "These connections stay closed, and the cluster forgets
 
 pub(crate) async fn run(yes: bool, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
-    let preview = post(&client, &DryRunOnly, path::RESUME, &Resume::default()).await?;
-    let preview: ResumePreview = decode(&preview)?;
+    let preview = post(&client, &DryRunOnly, &Resume::preview()).await?;
     let hosts = preview.hosts();
     if !preview.awaited.is_empty() {
         let names = first_names(&preview.awaited, NAMED_MAX);
@@ -63,7 +60,7 @@ pub(crate) async fn run(yes: bool, env: &mut Environment) -> Result<ExitStatus, 
     // Another host can report while a person reads the plan.
     let shown = hosts.into_iter().map(str::to_owned).chain(preview.lost.keys().cloned());
     let only = (preview.can_select && !yes).then(|| shown.collect());
-    let response = post(&client, &checked, path::RESUME, &Resume { dry_run: false, only }).await?;
+    let response = post(&client, &checked, &Resume { dry_run: false, only }).await?;
     print_message(env, &response, NOTHING_TO_DO);
     Ok(ExitStatus::Success)
 }

@@ -5,6 +5,7 @@
 
 use appliance_protocol::path;
 use appliance_protocol::status::ClusterStatus;
+use appliance_protocol::status::StatusFlags;
 use appliance_resources::Message;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
@@ -199,7 +200,7 @@ async fn best_status(
     client: &Client,
     has_idle_rules: bool,
 ) -> Result<(Value, ClusterStatus, Vec<String>), CommandError> {
-    let path = format!("{}{}", path::STATUS, if has_idle_rules { "?view=true" } else { "" });
+    let path = StatusFlags { view: has_idle_rules }.append_to(path::STATUS);
 
     let mut without_quorum: Vec<(Value, ClusterStatus)> = Vec::new();
     for _ in 0..client.servers() {

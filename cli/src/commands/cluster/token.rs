@@ -1,13 +1,12 @@
 //! `token`: creates, lists and revokes join tokens.
 
-use appliance_protocol::credentials::{IssuedToken, List, TokenInfo, TokenRequest};
+use appliance_protocol::credentials::{IssuedToken, List, Revoke, TokenInfo, TokenRequest};
 use appliance_protocol::path;
+use appliance_protocol::request::Request;
 use appliance_resources::Message;
-use serde_json::json;
 
 use super::args::{OutputFormat, Token, TokenCreate};
 use super::{administer, get, print_revocation, released, render, screen_for};
-use crate::client::route::Admin;
 use crate::commands::firewall::protect::spec_of_token;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
@@ -45,7 +44,7 @@ pub(crate) async fn run(verb: Token, env: &mut Environment) -> Result<ExitStatus
             // A whole token has its id in the second part, and then its secret.
             let id = id.split('.').nth(1).unwrap_or(&id);
             let client = env.client()?;
-            let answer = administer(&client, Admin::RevokeToken(id), &json!({})).await?;
+            let answer = administer(&client, &Revoke::Token(id)).await?;
             print_revocation(env, &answer, &format!("Token {id} is revoked."));
             Ok(ExitStatus::Success)
         }
@@ -94,7 +93,7 @@ async fn create(args: &TokenCreate, env: &mut Environment) -> Result<ExitStatus,
         protect: spec_of_token(&args.protect, env)?,
         ephemeral_seconds: args.ephemeral.map(|silence| silence.as_secs()),
     };
-    let answer = administer(&env.client()?, Admin::CreateToken, &wanted).await?;
+    let answer = administer(&env.client()?, &wanted.with_json_response()).await?;
     let issued: IssuedToken = decode(&answer)?;
     let uses = match (&args.node_name, args.uses) {
         (Some(name), _) => format!("the node name {name}"),
@@ -130,7 +129,7 @@ async fn create(args: &TokenCreate, env: &mut Environment) -> Result<ExitStatus,
         } else {
             page.message(0, UNRESTRICTED_LINE, Tone::Warning);
         }
-        if let Some(silence) = wanted.ephemeral_seconds {
+        if let Some(silence) = args.ephemeral.map(|silence| silence.as_secs()) {
             page.message(
                 0,
                 format!("The cluster removes a host that is silent for {}.", duration(silence)),
@@ -164,8 +163,9 @@ pub(crate) fn join_command(issued: &IssuedToken) -> String {
 
 #[test]
 fn join_command_is_the_same_with_an_older_node() {
-    let current = json!({"address": "h1:6443", "nodeName": "h2", "token": "at1.a", "join": "other words"});
-    let older = json!({"join": "appliance run --join h1:6443 --node-name h2 --token at1.a"});
+    let current =
+        serde_json::json!({"address": "h1:6443", "nodeName": "h2", "token": "at1.a", "join": "other words"});
+    let older = serde_json::json!({"join": "appliance run --join h1:6443 --node-name h2 --token at1.a"});
 
     for response in [current, older] {
         let command = join_command(&decode(&response).unwrap());

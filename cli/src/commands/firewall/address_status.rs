@@ -3,15 +3,14 @@
 use std::net::IpAddr;
 
 use appliance_analysis::blocked_address::Cause;
-use appliance_protocol::queries::exposure::AddressStatus;
+use appliance_protocol::queries::exposure::{AddressStatus, ExposureFlags, ExposureRequest};
+use appliance_protocol::request::Request;
 use appliance_resources::expiry::Time;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::yaml;
-use serde_json::json;
 
 use crate::args::cluster::OutputFormat;
 use crate::client::Client;
-use crate::client::route::Query;
 use crate::commands::stored;
 use crate::environment::Environment;
 use crate::exit::CommandError;
@@ -29,8 +28,9 @@ pub(super) async fn print(
 ) -> Result<(), CommandError> {
     let is_view =
         env.console.screen().is_some() && !matches!(format, OutputFormat::Json | OutputFormat::Yaml);
-    let parameters = if is_view { "view=true" } else { "" };
-    let status = stored::query(client, Query::Exposures, parameters, json!({"address": address})).await?;
+    let request =
+        ExposureRequest::of_address(address, ExposureFlags { view: is_view, ..ExposureFlags::default() });
+    let status = stored::query(client, &request.with_json_response()).await?;
 
     match (format, env.console.screen()) {
         (OutputFormat::Json, _) => env.console.out(&output::json::render(&status)),

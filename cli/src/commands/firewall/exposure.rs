@@ -2,12 +2,10 @@
 
 use appliance_analysis::exposure::{HostExposure, Service};
 use appliance_host::sockets::listeners;
-use appliance_protocol::queries::exposure::ExposureStatus;
+use appliance_protocol::queries::exposure::{ExposureFlags, ExposureRequest, ExposureStatus};
 use appliance_resources::text::printable;
-use serde_json::Value;
 
 use crate::client::Client;
-use crate::client::route::Query;
 use crate::commands::stored;
 use crate::environment::Environment;
 use crate::exit::CommandError;
@@ -23,22 +21,22 @@ pub(super) enum Extra {
     Tables,
 }
 
-/// Creates an Exposure with this `spec`.
-pub(super) async fn ask(client: &Client, spec: Value) -> Result<ExposureStatus, CommandError> {
-    ask_with(client, spec, Extra::Words).await
+/// Asks with the flags of [`Extra::Words`].
+pub(super) async fn ask(client: &Client, request: ExposureRequest) -> Result<ExposureStatus, CommandError> {
+    ask_with(client, request, Extra::Words).await
 }
 
 pub(super) async fn ask_with(
     client: &Client,
-    spec: Value,
+    request: ExposureRequest,
     extra: Extra,
 ) -> Result<ExposureStatus, CommandError> {
-    let parameters = match extra {
-        Extra::Remarks => "remarks=true",
-        Extra::Words => "view=true",
-        Extra::Tables => "view=true&access=true",
+    let flags = match extra {
+        Extra::Remarks => ExposureFlags { view: false, access: false, remarks: true },
+        Extra::Words => ExposureFlags { view: true, access: false, remarks: false },
+        Extra::Tables => ExposureFlags { view: true, access: true, remarks: false },
     };
-    let mut status: ExposureStatus = stored::query_as(client, Query::Exposures, parameters, spec).await?;
+    let mut status = stored::query(client, &ExposureRequest { flags, ..request }).await?;
 
     // An older node sends no state, and its list of ports ignores the gaps.
     for host in status.hosts.iter_mut().filter(|host| host.host_state.is_none()) {

@@ -5,16 +5,16 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use appliance_analysis::traffic::{Decision, Direction, Filter, Flow, HostTraffic, Key, Outcome};
-use appliance_protocol::queries::traffic::TrafficStatus;
+use appliance_protocol::queries::traffic::{TrafficRequest, TrafficStatus};
+use appliance_protocol::request::Request;
 use appliance_resources::yaml;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::random_ports::{self, HostPort};
 use crate::args::cluster::OutputFormat;
 use crate::args::port_filter::PortFilter;
 use crate::args::traffic::{FlowFlags, Verdict};
 use crate::client::Client;
-use crate::client::route::Query;
 use crate::commands::stored;
 use crate::duration::age;
 use crate::environment::Environment;
@@ -89,17 +89,21 @@ async fn run(
 
     let client = env.client()?;
     let hosts = fleet::resolve(&client, &[&args.hosts[..], &args.host].concat()).await?;
-    let spec = json!({"hosts": hosts, "filter": filter});
+    let mut request = TrafficRequest {
+        hosts: hosts.into_iter().collect(),
+        filter: filter.clone(),
+        ..TrafficRequest::default()
+    };
     if screen.is_some() && wanted.has_allowed && !wanted.has_noise {
         wanted.cluster_servers = cluster_servers(&client).await;
     }
     if args.watch {
-        return watch(args, env, &client, &spec, &wanted).await;
+        return watch(args, env, &client, &request, &wanted).await;
     }
 
     let is_data = matches!(args.format.output, OutputFormat::Json | OutputFormat::Yaml);
-    let parameters = if is_data { "" } else { "advice=true" };
-    let answer = stored::query(&client, Query::Traffics, parameters, spec).await?;
+    request.flags.advice = !is_data;
+    let answer = stored::query(&client, &request.with_json_response()).await?;
     let mut status: TrafficStatus = decode(&answer)?;
     let advised =
         status.traffic.flows.iter().filter(|flow| flow.description.remedy.is_some() && !flow.is_scan);
@@ -154,13 +158,13 @@ async fn watch(
     args: &FlowFlags,
     env: &mut Environment,
     client: &Client,
-    spec: &Value,
+    request: &TrafficRequest,
     wanted: &Wanted,
 ) -> Result<ExitStatus, CommandError> {
     let mut counts: Option<Counts> = None;
     let (mut widths, mut unknown) = (Vec::new(), BTreeMap::new());
     while !env.console.is_closed() {
-        let status: TrafficStatus = decode(&stored::query(client, Query::Traffics, "", spec.clone()).await?)?;
+        let status = stored::query(client, request).await?;
         let (known, now) = (counts.take(), counts.insert(BTreeMap::new()));
         let mut changed = Vec::new();
         for flow in status.traffic.flows {

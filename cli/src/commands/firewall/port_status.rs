@@ -1,6 +1,7 @@
 //! `status PORT`: who can reach one port, on one host or on several.
 
 use appliance_analysis::exposure::{HostExposure, PortRemark};
+use appliance_protocol::queries::exposure::ExposureRequest;
 use appliance_resources::packet::{ECHO_REQUEST, ICMP, TCP, UDP};
 use serde_json::{Value, json};
 
@@ -62,15 +63,13 @@ pub(super) async fn print(
     port: PortFilter,
     args: &Status,
 ) -> Result<ExitStatus, CommandError> {
-    let mut spec = json!({"hosts": hosts, "all": args.all});
     let is_for_one_host = !args.all && hosts.len() <= 1;
-    match port.number() {
-        Some(number) => spec["port"] = number.into(),
-        None if is_for_one_host => {}
-        None => return Err("for ping or a protocol without ports, name one host".into()),
+    if port.number().is_none() && !is_for_one_host {
+        return Err("for ping or a protocol without ports, name one host".into());
     }
 
-    let response = ask_with(client, spec, Extra::Tables).await;
+    let request = ExposureRequest { all: args.all, port: port.number(), ..ExposureRequest::of_hosts(hosts) };
+    let response = ask_with(client, request, Extra::Tables).await;
     if client.has_version_below([0, 6]) {
         return Err(TOO_OLD.into());
     }

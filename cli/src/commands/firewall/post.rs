@@ -1,13 +1,11 @@
 //! The request with a Command, for a node of any version.
 
 use appliance_resources::command::{CommandSpec, CommandStatus, PATH};
-use serde_json::json;
 
 use super::released;
 use crate::client::Client;
 use crate::client::route::Permit;
 use crate::error::{ClientError, plain_refusal};
-use crate::response::decode;
 use crate::write::change::{SHORT_LIST_MAX, has_long_list};
 
 pub(super) async fn post(
@@ -50,11 +48,11 @@ async fn post_to_any_version(
     if is_long && matches!(client.get(PATH).await, Err(ClientError::Api(error)) if error.code == 404) {
         return released::run(client, spec, permit).await;
     }
-    let mut response = client.create(permit, PATH, &json!({"spec": spec})).await;
+    let mut response = client.write(permit, spec).await;
     let mut warning = None;
     if response.as_ref().is_err_and(released::refuses_profiles) {
         warning = released::shared_ports_warning(spec);
-        response = client.create(permit, PATH, &json!({"spec": released::without_profiles(spec)})).await;
+        response = client.write(permit, &released::without_profiles(spec)).await;
     }
 
     match response {
@@ -66,7 +64,7 @@ async fn post_to_any_version(
             Err(ClientError::Local("the node is too old for the command `list`; upgrade it".into()))
         }
         response => {
-            let mut status: CommandStatus = decode(&response?["status"])?;
+            let mut status = response?;
             status.warn(warning);
             Ok(status)
         }

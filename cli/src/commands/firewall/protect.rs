@@ -1,9 +1,9 @@
 //! `protect` and `unprotect`.
 
-use appliance_protocol::queries::exposure::ExposureStatus;
+use appliance_protocol::queries::exposure::{ExposureRequest, ExposureStatus};
+use appliance_protocol::queries::impact::ImpactRequest;
 use appliance_resources::command::{CommandSpec, CommandStatus, ProtectSpec, UnprotectSpec};
 use appliance_resources::{Kind, Message};
-use serde_json::json;
 
 use super::post::is_import;
 use super::send::{self, Command, if_given};
@@ -17,7 +17,7 @@ use crate::facts::preview::{Keep, notes};
 use crate::output::preview;
 use crate::services::{Resolved, Services, nfs};
 use crate::views::plan::PlanView;
-use crate::write::change::{self, impact_spec};
+use crate::write::change::{self, impact_request};
 use crate::write::gate::{self, WriteKind};
 use crate::{fleet, object};
 
@@ -181,14 +181,14 @@ async fn after_change(
     hosts: &[String],
     planned: &CommandStatus,
 ) -> Result<ExposureStatus, CommandError> {
-    let mut change = impact_spec(change::of_status(planned));
-    let mut spec = json!({"hosts": hosts, "objects": change["objects"].take()});
+    let ImpactRequest { objects, delete, .. } = impact_request(change::of_status(planned));
+    let mut request = ExposureRequest { objects, ..ExposureRequest::of_hosts(hosts) };
 
     // An older node refuses this field.
-    if !planned.deleted.is_empty() && !client.has_older_node() {
-        spec["delete"] = change["delete"].take();
+    if !client.has_older_node() {
+        request.delete = delete;
     }
-    exposure::ask(client, spec).await
+    exposure::ask(client, request).await
 }
 
 pub(super) fn read_consent(env: &mut Environment) -> Result<(), CommandError> {

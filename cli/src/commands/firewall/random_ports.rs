@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use appliance_analysis::exposure::Service;
-use serde_json::json;
+use appliance_protocol::queries::exposure::ExposureRequest;
 
 use super::exposure;
 use crate::client::Client;
@@ -29,8 +29,8 @@ pub(super) async fn warn(
     }
 
     // The command has its result already, so it does not fail if the hosts do not respond.
-    let response =
-        exposure::ask(client, json!({"hosts": Vec::from_iter(names.iter().take(HOSTS_MAX))})).await;
+    let hosts = names.into_iter().take(HOSTS_MAX).cloned().collect();
+    let response = exposure::ask(client, ExposureRequest { hosts, ..ExposureRequest::default() }).await;
     let mut random = BTreeSet::new();
     for host in response.iter().flat_map(|status| &status.hosts) {
         let place = |service: &Service| (host.name.clone(), service.protocol, service.port);

@@ -8,11 +8,11 @@ use appliance_planner::protect::{Protect, SshSearch};
 use appliance_planner::request::{Defaults, Need, Request};
 use appliance_planner::source::Source;
 use appliance_planner::text::quoted;
+use appliance_protocol::queries::exposure::ExposureRequest;
 use appliance_resources::command::{CommandSpec, CommandStatus, CommandWarning, WarningReason};
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::packet::TCP;
 use appliance_resources::{FailureCause, Kind, parse_duration};
-use serde_json::json;
 
 use super::exposure;
 use super::remote_source::{self, RemoteSource};
@@ -166,8 +166,12 @@ async fn ask_hosts(
     protect: &Protect,
     own: Option<&str>,
 ) -> Result<BTreeMap<String, SshSearch>, CommandError> {
-    let question =
-        json!({"hosts": protect.named, "all": protect.named.is_empty(), "ssh": protect.searches_ssh()});
+    let question = ExposureRequest {
+        hosts: protect.named.clone(),
+        all: protect.named.is_empty(),
+        ssh: protect.searches_ssh(),
+        ..ExposureRequest::default()
+    };
 
     let mut hosts = BTreeMap::new();
     for host in exposure::ask(client, question).await?.hosts {

@@ -1,5 +1,6 @@
 //! `report`: asks each host for its open ports. `facts::port_rows` has the rows for people, and `facts::report` those for scripts.
 
+use appliance_protocol::queries::exposure::ExposureRequest;
 use appliance_resources::Message;
 use serde_json::json;
 
@@ -14,7 +15,8 @@ use crate::{facts, fleet, views};
 pub(crate) async fn run(args: &Report, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
     let names = fleet::resolve(&client, &args.hosts).await?;
-    let all = exposure::ask(&client, json!({"hosts": names, "all": names.is_empty()})).await?;
+    let request = ExposureRequest { all: names.is_empty(), ..ExposureRequest::of_hosts(&names) };
+    let all = exposure::ask(&client, request).await?;
     if let Some(trial) = &all.trial {
         env.console.warn(format!("the report includes the open trial {}", trial.name));
     }
@@ -28,8 +30,12 @@ pub(crate) async fn run(args: &Report, env: &mut Environment) -> Result<ExitStat
     for (done, summary) in all.hosts.iter().enumerate() {
         activity.update(format_args!("asking {}, host {} of {}", summary.name, done + 1, all.hosts.len()));
 
-        let spec = json!({"hosts": [summary.name], "audit": true});
-        for host in exposure::ask_with(&client, spec, extra).await?.hosts {
+        let request = ExposureRequest {
+            hosts: [summary.name.clone()].into(),
+            audit: true,
+            ..ExposureRequest::default()
+        };
+        for host in exposure::ask_with(&client, request, extra).await?.hosts {
             for problem in facts::host::problems(&host) {
                 env.console.warn(Message::from(format!("{}: ", host.name)).then(problem));
             }

@@ -2,7 +2,8 @@
 
 use appliance_analysis::exposure::HostExposure;
 use appliance_analysis::traffic::{Direction, Filter, Outcome};
-use appliance_protocol::queries::traffic::TrafficStatus;
+use appliance_protocol::queries::exposure::ExposureRequest;
+use appliance_protocol::queries::traffic::TrafficRequest;
 use appliance_resources::network::CLOSE_FORWARDING_FIRST;
 use appliance_resources::protection::FORWARD;
 use appliance_resources::yaml;
@@ -14,11 +15,9 @@ use super::{address_status, port_status};
 use crate::args::cluster::{OutputFlag, OutputFormat};
 use crate::args::firewall::Status;
 use crate::client::Client;
-use crate::client::route::Query;
 use crate::commands::{repeat, stored};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-use crate::response::decode;
 use crate::views::status::DeniedPackets;
 use crate::{fleet, output, views};
 
@@ -44,7 +43,8 @@ async fn show(args: &Status, env: &mut Environment) -> Result<ExitStatus, Comman
 
     let is_text = !matches!(args.format.output, OutputFormat::Json | OutputFormat::Yaml);
     let extra = if is_text && env.console.screen().is_some() { Extra::Tables } else { Extra::Remarks };
-    let status = ask_with(&client, json!({"hosts": hosts, "all": args.all}), extra).await;
+    let request = ExposureRequest { all: args.all, ..ExposureRequest::of_hosts(&hosts) };
+    let status = ask_with(&client, request, extra).await;
 
     // A host can have an address or a word of ufw as its name, so the node is asked for that host first.
     if let (Err(_), [word]) = (&status, &args.hosts[..]) {
@@ -114,9 +114,9 @@ async fn denied_packets(client: &Client, host: &HostExposure) -> DeniedPackets {
 
     if host.answered && host.exposure.services.iter().any(|service| !service.is_open) {
         let filter = Filter { verdicts: vec![Outcome::Deny], scans: true, ..Filter::default() };
-        let response =
-            stored::query(client, Query::Traffics, "", json!({"hosts": [host.name], "filter": filter})).await;
-        let status: TrafficStatus = decode(&response.unwrap_or_default()).unwrap_or_default();
+        let request =
+            TrafficRequest { hosts: [host.name.clone()].into(), filter, ..TrafficRequest::default() };
+        let status = stored::query(client, &request).await.unwrap_or_default();
 
         for flow in status
             .traffic

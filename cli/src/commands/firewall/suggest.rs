@@ -9,7 +9,7 @@ use appliance_planner::peers::Peers;
 use appliance_planner::rule_command::RuleCommand;
 use appliance_planner::suggested_policy::Enforcement;
 use appliance_planner::text::{quoted_words, slug};
-use appliance_protocol::queries::traffic::Suggestion;
+use appliance_protocol::queries::traffic::{Suggestion, SuggestionFlags, SuggestionRequest};
 use appliance_resources::expiry::Time;
 use appliance_resources::protection::short_hash;
 use appliance_resources::rule_text::RuleText;
@@ -23,14 +23,12 @@ use super::random_ports::{self, HostPort};
 use super::remote_source::RemoteSource;
 use crate::args::traffic::Suggest;
 use crate::args::trial::TrialFlags;
-use crate::client::route::Query;
 use crate::commands::stored;
 use crate::commands::trial::start;
 use crate::duration::age;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::{first_names, printable};
-use crate::response::decode;
 use crate::views::page::{INDENT, Page};
 use crate::views::screen::{Screen, Tone};
 use crate::views::table::{cell, plain};
@@ -55,9 +53,13 @@ pub(crate) async fn run(args: &Suggest, env: &mut Environment) -> Result<ExitSta
     }
     let selector = RemoteSource::calculate(&client, |source| to.host_selector(source)).await?;
     let selector = selector.ok_or("--to takes hosts, labels such as role=db, or `all`")?;
-    let spec = json!({"selector": selector, "seconds": u32::try_from(args.since.as_secs()).unwrap_or(u32::MAX), "outgoing": args.out});
-    let suggestion: Suggestion =
-        decode(&stored::query(&client, Query::Suggestions, "names=true&interfaces=true", spec).await?)?;
+    let request = SuggestionRequest {
+        selector: selector.clone(),
+        seconds: u32::try_from(args.since.as_secs()).unwrap_or(u32::MAX),
+        outgoing: args.out,
+        flags: SuggestionFlags { names: true, interfaces: true },
+    };
+    let suggestion = stored::query(&client, &request).await?;
     warn_of_unknown(env, &suggestion.unknown);
     if suggestion.hosts.is_empty() || (args.enforce && !suggestion.unknown.is_empty()) {
         return Err(

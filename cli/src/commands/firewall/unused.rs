@@ -1,15 +1,14 @@
 //! `unused`: the rules without a match.
 
 use appliance_analysis::words;
-use appliance_protocol::queries::rule_usage::{PolicyUsage, RuleMatches, RuleUsageStatus};
+use appliance_protocol::queries::rule_usage::{PolicyUsage, RuleMatches, RuleUsageRequest};
 use appliance_resources::packet::origin::Reference;
 use appliance_resources::yaml;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::flows::warn_of_unknown;
 use crate::args::cluster::OutputFormat;
 use crate::args::traffic::Unused;
-use crate::client::route::Query;
 use crate::commands::stored;
 use crate::duration::age;
 use crate::environment::Environment;
@@ -31,9 +30,12 @@ pub(crate) async fn run(args: &Unused, env: &mut Environment) -> Result<ExitStat
 
     let mut received = Vec::new();
     let unknown = loop {
-        let spec = json!({"unusedSeconds": seconds, "offset": received.len()});
-        let page: RuleUsageStatus<Value> =
-            decode(&stored::query(&client, Query::RuleUsages, "", spec).await?)?;
+        let request = RuleUsageRequest {
+            unused_seconds: Some(seconds),
+            offset: received.len(),
+            ..RuleUsageRequest::default()
+        };
+        let page = stored::query(&client, &request).await?;
         received.extend_from_slice(&page.policies);
         if page.policies.is_empty() || page.total <= received.len() {
             break page.unknown;

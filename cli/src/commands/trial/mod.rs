@@ -19,6 +19,7 @@ mod stopped_flows;
 mod watch;
 
 use appliance_protocol::OpenEnum::Known;
+use appliance_protocol::queries::identity::IdentityRequest;
 use appliance_resources::expiry::Time;
 use appliance_resources::kinds::trial::AT_CONSOLE;
 use appliance_resources::{Kind, Message, TrialPhase, TrialStatus};
@@ -30,13 +31,12 @@ use crate::args::cluster::OutputFormat;
 use crate::args::trial::{Trial, TrialName, TrialShow};
 use crate::client::Client;
 use crate::client::api_path::{collection_path, with_query};
-use crate::client::route::Query;
 use crate::commands::output_format::render;
 use crate::enforcement::tick;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::facts::impact::flow_count;
-use crate::object::{self, text};
+use crate::object;
 use crate::views::words::{countdown, since};
 use crate::write::gate::{self, Objects, danger};
 
@@ -126,7 +126,7 @@ async fn find_for_decision(client: &Client, args: &TrialName) -> Result<State, C
 
 /// The trial of the operator may have ended, and another user may have started the open one.
 async fn check_own(client: &Client, trial: &State) -> Result<(), CommandError> {
-    let user = text(&client.query(Query::WhoAmI, "", &json!({})).await?, "/status/userInfo/username");
+    let user = client.query(&IdentityRequest).await?.user_info.username;
     let (name, started_by) = (&trial.name, &trial.status.started_by);
     if user == *started_by {
         return Ok(());

@@ -3,9 +3,10 @@
 use std::time::{Duration, Instant};
 
 use appliance_protocol::OpenEnum::Known;
+use appliance_protocol::trial::{DecisionFlags, DecisionRequest};
 use appliance_resources::kinds::trial::RETURN_DELAY;
-use appliance_resources::{Kind, ResourceKey, TrialDecision, TrialPhase, TrialSpec};
-use serde_json::{Value, json};
+use appliance_resources::{Kind, ResourceKey, TrialDecision, TrialPhase};
+use serde_json::Value;
 
 use super::state::State;
 use crate::client::api_path::{object_path, with_query};
@@ -99,17 +100,16 @@ impl<'a> RunningTrial<'a> {
     }
 
     async fn decide(&self, decision: TrialDecision, grounds: Grounds) -> Result<Ended, CommandError> {
-        let spec =
-            TrialSpec { decision: Some(decision), force: grounds == Grounds::Forced, ..TrialSpec::default() };
-        let patch = json!({"spec": spec});
+        let flags = DecisionFlags { quiet: grounds == Grounds::Quiet };
+        let request =
+            DecisionRequest { trial: &self.name, decision, force: grounds == Grounds::Forced, flags };
 
         // The refusal of a second member would hide that the first confirmation may still take effect.
         let confirms = decision == TrialDecision::Confirm;
         let repeat = if confirms { Repeat::Never } else { Repeat::Allowed };
 
         self.client.disconnect().await;
-        let request = self.client.decide_trial(&self.name, grounds == Grounds::Quiet, &patch, repeat);
-        let answer = tokio::time::timeout(DECISION_TIMEOUT, request).await;
+        let answer = tokio::time::timeout(DECISION_TIMEOUT, self.client.decide_trial(&request, repeat)).await;
         match answer {
             Ok(Ok(trial)) => Ok(ended(&trial).unwrap_or(Ended::NoAnswer { may_be_confirmed: confirms })),
             Err(_late) => Ok(Ended::NoAnswer { may_be_confirmed: confirms }),

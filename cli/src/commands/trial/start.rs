@@ -5,10 +5,9 @@
 use std::time::Duration;
 
 use appliance_protocol::queries::login_check::Risk;
+use appliance_protocol::trial::TrialRequest;
 use appliance_resources::message::Flag;
-use appliance_resources::packet::origin::Reference;
 use appliance_resources::{Kind, Message};
-use serde_json::{Value, json};
 
 use super::decision::Prompt;
 use super::nodes::Nodes;
@@ -23,17 +22,15 @@ use super::{
 };
 use crate::args::trial::TrialFlags;
 use crate::client::Client;
-use crate::client::api_path::collection_path;
 use crate::client::route::{DryRunOnly, Permit};
 use crate::enforcement::tick;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::summary::Effect;
-use crate::write::change::Change;
+use crate::write::change::{Change, deletion_of};
 use crate::write::gate::{self, Examined, Objects, other_hosts};
 use crate::write::transaction;
-use crate::write::writer::strict;
 
 /// A trial that a node has stored.
 pub(crate) struct Started {
@@ -110,9 +107,7 @@ pub(crate) async fn create(
     duration: Duration,
     changes: &[&Change],
 ) -> Result<Started, ClientError> {
-    let path = strict(&collection_path(Kind::Trial, None));
-    let State { name, revision, .. } =
-        State::read(&client.create(permit, &path, &trial(duration, changes)).await?);
+    let State { name, revision, .. } = State::read(&client.write(permit, &trial(duration, changes)).await?);
 
     let only_deletes = changes.iter().all(|change| change.operation == "delete");
     let named = if only_deletes { Named::DenialsAndRemovals } else { Named::Denials };
@@ -289,13 +284,13 @@ async fn to_try<'a>(client: &Client, changes: &'a [Change]) -> Result<Vec<&'a Ch
     Ok(needed.map(|(_, change)| change).collect())
 }
 
-fn trial(duration: Duration, changes: &[&Change]) -> Value {
+fn trial<'a>(duration: Duration, changes: &[&'a Change]) -> TrialRequest<'a> {
     let (deletions, puts): (Vec<&Change>, Vec<&Change>) =
         changes.iter().copied().partition(|change| change.operation == "delete");
-    let put: Vec<&Value> = puts.iter().map(|change| &change.object).collect();
-    let delete = deletions.iter().map(|change| Reference::from(&change.target));
-    json!({"apiVersion": Kind::Trial.api_version(), "kind": Kind::Trial.name(), "metadata": {"generateName": "t-"},
-        "spec": {"duration": format!("{}s", duration.as_secs()), "put": put, "delete": delete.collect::<Vec<_>>()}})
+    let put = puts.iter().map(|change| &change.object).collect();
+    let delete = deletions.iter().map(|change| deletion_of(&change.target)).collect();
+
+    TrialRequest { duration, put, delete }
 }
 
 async fn decide_by_probes(

@@ -4,20 +4,17 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use appliance_protocol::queries::impact::TrialImpact;
+use appliance_protocol::queries::impact::ImpactRequest;
 use appliance_protocol::queries::login_check::Login;
 use appliance_protocol::queries::traffic::TrafficStatus;
 use appliance_resources::packet::TCP;
-use serde_json::json;
 use tokio::time::timeout;
 
 use super::state::State;
 use super::watch::{self, Watch};
 use crate::client::Client;
-use crate::client::route::Query;
 use crate::environment::Environment;
 use crate::facts::impact::{flow_count, flow_lines};
-use crate::response::decode;
 use crate::write::gate::PARTS_OF_TRIAL;
 
 /// The hosts have three seconds for their answers.
@@ -25,9 +22,8 @@ const TIME_LIMIT: Duration = Duration::from_secs(4);
 
 /// `None` if the node is older, or does not answer in time.
 pub(super) async fn find(client: &Client, trial: &State) -> Option<TrafficStatus> {
-    let spec = json!({"spec": {"trial": trial.name}});
-    let response = timeout(time_limit(trial), client.query(Query::Impacts, "", &spec)).await.ok()?.ok()?;
-    Some(decode::<TrialImpact>(&response["status"]).ok()?.flows)
+    let request = ImpactRequest::denied_flows(&trial.name);
+    Some(timeout(time_limit(trial), client.query(&request)).await.ok()?.ok()?.flows)
 }
 
 /// Prints the flows that the kernel has really dropped. Returns whether there are any.

@@ -4,17 +4,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use appliance_analysis::traffic::{Key, StoppedWorking};
-use appliance_protocol::queries::impact::ObservedImpact;
+use appliance_protocol::queries::impact::{ImpactRequest, ObservedImpact};
+use appliance_protocol::request::Returning;
 use appliance_resources::Message;
 use appliance_resources::command::WarningReason;
-use serde_json::json;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::client::Client;
-use crate::client::route::Query;
 use crate::environment::Environment;
 use crate::exit::CommandError;
-use crate::response::decode;
 use crate::views::stopped_working;
 
 /// The hosts have three seconds for their answers, and the node then tests its advice.
@@ -103,20 +101,21 @@ impl<'a> Watch<'a> {
     }
 
     pub(super) async fn ask(&self, limit: Duration) -> Observation {
-        self.query("observed=true", limit).await
+        self.query(&ImpactRequest::observed_flows(self.trial, false), limit).await
     }
 
     /// This query needs a quorum, and its unknown hosts are only those that the change concerns. It includes the connected clients.
     pub(super) async fn ask_for_decision(&self, limit: Duration) -> Observation {
-        self.query("observed=true&decisive=true", limit).await
+        self.query(&ImpactRequest::observed_flows(self.trial, true), limit).await
     }
 
-    async fn query(&self, parameters: &str, limit: Duration) -> Observation {
-        let body = json!({"spec": {"trial": self.trial}});
-
-        let response = timeout(limit, Box::pin(self.client.query(Query::Impacts, parameters, &body))).await;
-        let response = response.map_err(|_| "the node has not answered in time")?;
-        let impact = response.and_then(|response| decode::<ObservedImpact>(&response["status"]));
+    async fn query(
+        &self,
+        request: &Returning<ImpactRequest, ObservedImpact>,
+        limit: Duration,
+    ) -> Observation {
+        let response = timeout(limit, Box::pin(self.client.query(request))).await;
+        let impact = response.map_err(|_| "the node has not answered in time")?;
 
         let impact = impact.map_err(|error| CommandError::from(error).message)?;
         impact.stopped_working.ok_or_else(|| "the node has an older version, or the trial has ended".into())

@@ -14,7 +14,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 use time::OffsetDateTime;
 use tokio::net::UnixListener;
@@ -58,7 +58,9 @@ struct Exchange {
 impl RecordedNode {
     pub(super) fn start(situation: &str) -> RecordedNode {
         let text = fs::read_to_string(file(situation, "json")).unwrap();
-        let recording: Arc<Recording> = Arc::new(serde_json::from_str(&text).unwrap());
+        let mut recording: Recording = serde_json::from_str(&text).unwrap();
+        recording.exchanges.iter_mut().for_each(Exchange::omit_defaults);
+        let recording = Arc::new(recording);
 
         let folder = tempfile::tempdir().unwrap();
         let server = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
@@ -91,6 +93,16 @@ impl RecordedNode {
         let missing = self.recording.missing.lock().unwrap().join("\n");
         assert!(missing.is_empty(), "`{line}` has new requests; run cli/testdata/views/record:\n{missing}");
         CommandResult { status, out, err }
+    }
+}
+
+impl Exchange {
+    /// Removes the parts of a recorded query that a node would assume anyway. `ctl` must omit them, because older nodes refuse unknown fields.
+    fn omit_defaults(&mut self) {
+        let Some(Value::Object(mut spec)) = self.body.get("spec").cloned() else { return };
+
+        spec.retain(|_, value| ![json!(null), json!(false), json!([])].contains(value));
+        self.body = json!({"spec": spec});
     }
 }
 

@@ -7,22 +7,20 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use appliance_protocol::queries::impact::{ImpactFlags, ImpactRequest};
 use appliance_protocol::queries::login_check::{Login, LoginCheck, Risk};
 use appliance_resources::command::{CommandSpec, CommandStatus, CommandWarning, ListSpec, WarningReason};
 use appliance_resources::{Kind, Message, ResourceKey, TrialSpec, parse_net};
-use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::time::timeout;
 
 use crate::client::Client;
 use crate::client::api_path::object_path;
-use crate::client::route::Query;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::CommandError;
 use crate::object;
-use crate::response::decode;
-use crate::write::change::{self, Change, SHORT_LIST_MAX, has_long_list, impact_spec};
+use crate::write::change::{self, Change, SHORT_LIST_MAX, has_long_list, impact_request};
 use crate::write::forecast::Forecast;
 
 /// With more networks in its sets, a change can be too large for a request.
@@ -168,14 +166,15 @@ pub(super) async fn of_planned(env: &mut Environment, client: &Client, changes: 
 
 /// The same for the confirmation of a trial.
 pub(super) async fn of_trial(env: &mut Environment, client: &Client, trial: &TrialSpec) -> Risk {
-    let spec = json!({"objects": trial.put, "delete": trial.delete});
-    let finding = within(trial.duration() / PARTS_OF_TRIAL, ask_for_risk(client, spec)).await;
+    let change = ImpactRequest::of_confirmation(trial);
+    let finding = within(trial.duration() / PARTS_OF_TRIAL, ask_for_risk(client, change)).await;
     finding.unwrap_or_else(Finding::failed).print(env)
 }
 
 /// Whether the node is sure that these changes can lock nobody out, and that the cluster does not require a trial.
 pub(super) async fn is_harmless(client: &Client, changes: Vec<Change>) -> bool {
-    let check = ask::<LoginCheck>(client, "risk=true&trial=true", impact_spec(changes)).await;
+    let flags = ImpactFlags { risk: true, trial: true, ..ImpactFlags::default() };
+    let check = ask(client, impact_request(changes), flags).await;
 
     check.is_ok_and(|check| check.needs_trial.is_some_and(|reasons| reasons.is_empty()))
 }
@@ -209,7 +208,8 @@ async fn with_effects(client: &Client, changes: &[Change]) -> Result<Finding, Cl
     let result = if changes.is_empty() || has_long_lists(&changes) {
         without_effects(client, changes).await
     } else {
-        ask(client, "effects=true&risk=true", impact_spec(changes)).await.map(Finding::of)
+        let flags = ImpactFlags { effects: true, risk: true, ..ImpactFlags::default() };
+        ask(client, impact_request(changes), flags).await.map(Finding::of)
     };
 
     match result {
@@ -235,7 +235,7 @@ async fn without_effects(client: &Client, mut changes: Vec<Change>) -> Result<Fi
             }
         }
     }
-    ask_for_risk(client, impact_spec(changes)).await
+    ask_for_risk(client, impact_request(changes)).await
 }
 
 fn has_long_lists(changes: &[Change]) -> bool {
@@ -256,23 +256,17 @@ async fn ask_forecast(
     forecast
 }
 
-async fn ask_for_risk(client: &Client, spec: Value) -> Result<Finding, ClientError> {
-    let mut finding = Finding::of(ask(client, "risk=true", spec).await?);
+async fn ask_for_risk(client: &Client, change: ImpactRequest) -> Result<Finding, ClientError> {
+    let flags = ImpactFlags { risk: true, ..ImpactFlags::default() };
+    let mut finding = Finding::of(ask(client, change, flags).await?);
     if finding.risk != Risk::Unknown {
         finding.warnings.retain(|warning| is_cut_off(warning) || warning.reason == WarningReason::NotChecked);
     }
     Ok(finding)
 }
 
-async fn ask<Status: DeserializeOwned>(
-    client: &Client,
-    parameters: &str,
-    mut spec: Value,
-) -> Result<Status, ClientError> {
-    spec["sshOnly"] = true.into();
-    let response =
-        within(TIME_LIMIT, client.query(Query::Impacts, parameters, &json!({"spec": spec}))).await?;
-    decode(&response["status"])
+async fn ask(client: &Client, change: ImpactRequest, flags: ImpactFlags) -> Result<LoginCheck, ClientError> {
+    within(TIME_LIMIT, client.query(&change.login_check(flags))).await
 }
 
 pub(super) async fn within<T>(
@@ -343,7 +337,7 @@ fn warning_of(closed_logins: &[Login]) -> Option<CommandWarning> {
 
 impl CheckedAddresses {
     async fn ask(client: &Client) -> Result<CheckedAddresses, ClientError> {
-        let check: LoginCheck = ask(client, "", json!({})).await?;
+        let check = ask(client, ImpactRequest::default(), ImpactFlags::default()).await?;
         Ok(CheckedAddresses(check.checked_addresses))
     }
 

@@ -10,11 +10,9 @@ use appliance_protocol::queries::login_check::{LoginCheck, Risk};
 use appliance_protocol::queries::plan::Plan;
 use appliance_resources::command::{CommandWarning, WarningReason};
 use appliance_resources::{FailureCause, Message};
-use serde_json::json;
 
 use super::{Checked, Session, danger, login_check};
 use crate::client::Client;
-use crate::client::route::Query;
 use crate::environment::Environment;
 use crate::environment::offline::StoppedChange;
 use crate::error::ClientError;
@@ -66,9 +64,7 @@ impl Untried {
         let reports_later = env.console.screen().is_none() && matches!(change, AdminChange::Join(_));
 
         let activity = client.progress().begin("asking the hosts whom the change affects");
-        let request = json!(change);
-        let response =
-            login_check::within(TIME_LIMIT, client.query_as(Query::AdminPlans, "", &request)).await;
+        let response = login_check::within(TIME_LIMIT, client.query(&change)).await;
         drop(activity);
 
         let mut answer = match response {

@@ -1,11 +1,81 @@
-//! The response to an Exposure: how well some hosts are protected, which of their ports are open, and what is blocked.
+//! An Exposure says how well some hosts are protected, which of their ports are open, and what is blocked.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use appliance_analysis::blocked_address::BlockedAddress;
 use appliance_analysis::diagnosis::ClientRemarks;
 use appliance_analysis::exposure::{Block, HostExposure};
-use appliance_resources::Message;
 use appliance_resources::blocks::list_age::ListAge;
+use appliance_resources::{Message, TrialDeletion};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::query;
+use crate::flags::flags;
+use crate::request::Returning;
+
+query!("Exposure", "exposures", ExposureRequest => ExposureStatus, ExposureFlags);
+
+/// The spec of an Exposure.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase", expecting = "struct ExposureSpec")]
+pub struct ExposureRequest {
+    /// The names of members. Without any, the responding one.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub hosts: BTreeSet<String>,
+    /// All members. The response has rules only if it is about one host.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub all: bool,
+    /// Whether the hosts look for their SSH ports.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub ssh: bool,
+    /// Objects that count as stored.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub objects: Vec<Value>,
+    /// Objects that count as deleted.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub delete: Vec<TrialDeletion>,
+    /// Whether a response about one host lists its tiers instead of its rules.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub tiers: bool,
+    /// Whether a response about one host says who has written each rule, and when it has last matched.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub audit: bool,
+    /// The tables of several hosts have only the ports on which programs listen. With this, they also have the rows of this port.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub port: Option<u16>,
+    /// With this, the response is an [`AddressStatus`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub address: Option<IpAddr>,
+    /// The parameters of the URL.
+    #[serde(skip)]
+    pub flags: ExposureFlags,
+}
+
+flags! {
+    /// What the node adds to the fields that scripts get.
+    pub struct ExposureFlags {
+        /// The fields that only a terminal or the web page needs, such as the titles of rules and the parts of messages.
+        pub view: bool,
+        /// The table of access and the remarks of each host.
+        pub access: bool,
+        /// The remarks of each host, without the tables.
+        pub remarks: bool,
+    }
+}
+
+impl ExposureRequest {
+    /// Asks about these hosts.
+    pub fn of_hosts(hosts: &[String]) -> ExposureRequest {
+        ExposureRequest { hosts: hosts.iter().cloned().collect(), ..ExposureRequest::default() }
+    }
+
+    /// Asks only whether and why an address is blocked, and what else stops it.
+    pub fn of_address(address: IpAddr, flags: ExposureFlags) -> Returning<ExposureRequest, AddressStatus> {
+        Returning::new(ExposureRequest { address: Some(address), flags, ..ExposureRequest::default() })
+    }
+}
 
 /// The status of an Exposure about hosts.
 #[derive(Debug, Serialize, Deserialize)]

@@ -1,4 +1,4 @@
-//! The responses to an Impact, which says what a change would do, and to a Sever, which ends denied connections.
+//! An Impact says what a change would do. A Sever ends the open connections that the rules deny.
 
 use std::net::IpAddr;
 
@@ -6,10 +6,128 @@ use appliance_analysis::policy_tests::CaseReport;
 use appliance_analysis::released::impact::RuleImpact;
 use appliance_analysis::traffic::StoppedWorking;
 use appliance_resources::command::CommandWarning;
+use appliance_resources::{TrialDeletion, TrialSpec};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
+use super::login_check::LoginCheck;
 use super::plan::Plan;
 use super::traffic::TrafficStatus;
+use super::{QueryKind, query};
+use crate::flags::{Flag, flags, is_true};
+use crate::path::with_query;
+use crate::request::Returning;
+
+query!("Impact", "impacts", ImpactRequest => ImpactStatus, ImpactFlags);
+
+/// The spec of an Impact.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase", expecting = "struct ImpactSpec")]
+pub struct ImpactRequest {
+    /// Objects that are created, or that replace the stored ones.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub objects: Vec<Value>,
+    /// Objects that are deleted.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub delete: Vec<TrialDeletion>,
+    /// Asks only for the [`LoginCheck`], for which no other node is asked.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub ssh_only: bool,
+    /// Asks only which flows this trial denies.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub trial: Option<String>,
+    /// Asks only for the effect that the join of this host has had: its warnings, or its plan.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub joined: Option<String>,
+    /// The parameters of the URL.
+    #[serde(skip)]
+    pub flags: ImpactFlags,
+}
+
+flags! {
+    /// The optional parts of the response to an Impact.
+    pub struct ImpactFlags {
+        /// The plan.
+        pub plan: WantedPlan,
+        /// With `plan`: the commands that keep something open.
+        pub advice: bool,
+        /// With a trial: what the kernel has really dropped, in place of what the rules would deny.
+        pub observed: bool,
+        /// With `observed`: the client decides about the trial by the response, which then needs a quorum.
+        pub decisive: bool,
+        /// In a login check: the warnings that a Command gets with its response.
+        pub effects: bool,
+        /// In a login check: the result as a value.
+        pub risk: bool,
+        /// In a login check: the reasons for a trial that hold for everybody.
+        pub trial: bool,
+    }
+}
+
+/// Whether the response to an Impact has a plan.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum WantedPlan {
+    /// It has none.
+    #[default]
+    None,
+    /// It has the plan beside the other parts.
+    Also,
+    /// It is a [`PlanStatus`](super::plan::PlanStatus). An older node sends an [`ImpactStatus`] instead.
+    Only,
+}
+
+impl Flag for WantedPlan {
+    fn parse(text: &str) -> WantedPlan {
+        match text {
+            "only" => WantedPlan::Only,
+            _ if !text.is_empty() && is_true(text) => WantedPlan::Also,
+            _ => WantedPlan::None,
+        }
+    }
+
+    fn text(self) -> Option<&'static str> {
+        match self {
+            WantedPlan::None => None,
+            WantedPlan::Also => Some("true"),
+            WantedPlan::Only => Some("only"),
+        }
+    }
+}
+
+impl ImpactRequest {
+    /// Asks what the confirmation of a trial would do.
+    pub fn of_confirmation(trial: &TrialSpec) -> ImpactRequest {
+        let objects = trial.put.iter().cloned().map(Value::Object).collect();
+
+        ImpactRequest { objects, delete: trial.delete.clone(), ..ImpactRequest::default() }
+    }
+
+    /// Asks only whether this change can lock the operator out.
+    pub fn login_check(self, flags: ImpactFlags) -> Returning<ImpactRequest, LoginCheck> {
+        Returning::new(ImpactRequest { ssh_only: true, flags, ..self })
+    }
+
+    /// Asks which recent flows an open trial denies.
+    pub fn denied_flows(trial: &str) -> Returning<ImpactRequest, TrialImpact> {
+        Returning::new(ImpactRequest { trial: Some(trial.to_owned()), ..ImpactRequest::default() })
+    }
+
+    /// Asks which flows have stopped working during an open trial.
+    pub fn observed_flows(trial: &str, decisive: bool) -> Returning<ImpactRequest, ObservedImpact> {
+        let flags = ImpactFlags { observed: true, decisive, ..ImpactFlags::default() };
+
+        Returning::new(ImpactRequest { trial: Some(trial.to_owned()), flags, ..ImpactRequest::default() })
+    }
+
+    /// Asks what the labels of a new member have opened or closed.
+    pub fn join_warnings(host: &str) -> Returning<ImpactRequest, JoinImpact> {
+        Returning::new(ImpactRequest {
+            joined: Some(host.to_owned()),
+            ssh_only: true,
+            ..ImpactRequest::default()
+        })
+    }
+}
 
 /// The status of an Impact.
 #[derive(Debug, Serialize, Deserialize)]
@@ -55,6 +173,26 @@ pub struct ObservedImpact {
 pub struct JoinImpact {
     /// What the labels of the new host open or close.
     pub warnings: Vec<CommandWarning>,
+}
+
+/// The spec of a Sever. It changes no rule, so it counts as a query.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "struct EmptySpec")]
+pub struct SeverRequest {
+    /// Only find the connections. The node reads this parameter with Kubernetes' other options of a write.
+    #[serde(skip)]
+    pub dry_run: bool,
+}
+
+impl QueryKind for SeverRequest {
+    const KIND: &str = "Sever";
+    const PLURAL: &str = "severs";
+    const PATH: &str = "/apis/appliance/v1/severs";
+    type Status = SeverStatus;
+
+    fn path(&self) -> String {
+        with_query(Self::PATH, &[("dryRun", self.dry_run.then_some("All"))])
+    }
 }
 
 /// The status of a Sever.

@@ -1,4 +1,4 @@
-//! The response to a RuleUsage: one page of the policies in their order, with the matches of each rule on all hosts.
+//! A RuleUsage lists one page of the policies in their order, with the matches of each rule on all hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,6 +6,30 @@ use appliance_planner::rule_command::RuleCommand;
 use appliance_resources::{PolicyType, Rule};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+
+use super::query;
+
+query!("RuleUsage", "ruleusages", RuleUsageRequest => RuleUsageStatus<Value>);
+
+/// The spec of a RuleUsage.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase", expecting = "struct Spec")]
+pub struct RuleUsageRequest {
+    /// Only the policies with this text in the name, the tier, the selector, the command or the comment, or with this port.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub text: String,
+    /// Only the policies with a rule that has not matched for this time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unused_seconds: Option<u32>,
+    /// Only the staged policies.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub only_staged: bool,
+    /// The number of policies before this page.
+    pub offset: usize,
+    /// The maximum number of policies on this page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limit: Option<usize>,
+}
 
 /// The status of a RuleUsage. A client that passes the policies on reads them as JSON, to keep the fields of a newer node.
 #[derive(Serialize, Deserialize)]

@@ -1,7 +1,16 @@
-//! The response to a TestRun, which runs all cases of the stored PolicyTests.
+//! A TestRun runs all cases of the stored PolicyTests.
 
 use appliance_analysis::policy_tests::CaseReport;
 use serde::{Deserialize, Serialize};
+
+use super::query;
+
+query!("TestRun", "testruns", TestRunRequest => TestRunStatus);
+
+/// The spec of a TestRun.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "struct EmptySpec")]
+pub struct TestRunRequest {}
 
 /// The status of a TestRun.
 #[derive(Serialize, Deserialize)]

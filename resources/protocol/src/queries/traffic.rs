@@ -1,10 +1,37 @@
-//! The responses to a Traffic, which lists the flows that hosts have recorded, and to a Suggestion, which finds rules for them.
+//! A Traffic lists the flows that hosts have recorded. A Suggestion finds rules for them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use appliance_analysis::traffic::HostTraffic;
 pub use appliance_analysis::traffic::Suggestion;
+use appliance_analysis::traffic::{Filter, HostTraffic};
 use serde::{Deserialize, Serialize};
+
+use super::query;
+use crate::flags::flags;
+
+query!("Traffic", "traffics", TrafficRequest => TrafficStatus, TrafficFlags);
+
+/// The spec of a Traffic.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase", expecting = "struct TrafficSpec")]
+pub struct TrafficRequest {
+    /// The names of members. Without any, all.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub hosts: BTreeSet<String>,
+    /// The wanted flows.
+    pub filter: Filter,
+    /// The parameters of the URL.
+    #[serde(skip)]
+    pub flags: TrafficFlags,
+}
+
+flags! {
+    /// The optional parts of the response to a Traffic.
+    pub struct TrafficFlags {
+        /// The `advice` of each flow. Version 0.5.0 refuses a flow with an unknown field that is no string.
+        pub advice: bool,
+    }
+}
 
 /// The status of a Traffic.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -22,4 +49,32 @@ pub struct TrafficStatus {
     /// The hosts that have more flows than `traffic` lists. Only the responding node knows them.
     #[serde(skip)]
     pub incomplete: BTreeSet<String>,
+}
+
+query!("Suggestion", "suggestions", SuggestionRequest => Suggestion, SuggestionFlags);
+
+/// The spec of a Suggestion.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase", expecting = "struct SuggestionSpec")]
+pub struct SuggestionRequest {
+    /// Selects the HostEndpoints.
+    pub selector: String,
+    /// Only the flows that were seen within this time.
+    pub seconds: u32,
+    /// Whether hosts whose outgoing connections are open get rules for them too.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub outgoing: bool,
+    /// The parameters of the URL.
+    #[serde(skip)]
+    pub flags: SuggestionFlags,
+}
+
+flags! {
+    /// The parts of a rule that the client of a Suggestion understands.
+    pub struct SuggestionFlags {
+        /// The client knows the field `domains`.
+        pub names: bool,
+        /// The client keeps the `interfaces` of a rule when it writes a command.
+        pub interfaces: bool,
+    }
 }

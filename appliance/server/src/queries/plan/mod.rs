@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use appliance_analysis::access::{AccessChange, ChangeScope, Unknown};
 use appliance_analysis::exposure::Inventory;
 use appliance_analysis::traffic::Names;
+use appliance_protocol::queries::impact::ImpactFlags;
 use appliance_protocol::queries::plan::Plan;
 use appliance_registry::error::ApiError;
 use appliance_registry::expanded_change::{ExpandedChange, States};
@@ -23,7 +24,6 @@ use self::answers::Answers;
 use crate::api::Api;
 use crate::call::Call;
 use crate::queries::{self, traffic};
-use crate::request::options::takes_advice;
 
 /// After this time, the plan says that rows are missing. The build of `make run` and of the tests is not optimised, so it gets more.
 const TIME_LIMIT: Duration = Duration::from_secs(if cfg!(debug_assertions) { 25 } else { 10 });
@@ -34,9 +34,9 @@ pub(super) async fn make(
     change: &ExpandedChange,
     states: States,
     mut answers: Answers,
+    flags: ImpactFlags,
 ) -> Result<Plan, ApiError> {
     let shows_traffic = traffic::authorise(api, call).is_ok();
-    let wants_advice = takes_advice(call.query);
     let is_join = !change.undone.is_empty();
 
     let calculation = queries::calculate(move |is_wanted| {
@@ -49,7 +49,7 @@ pub(super) async fn make(
 
         losers::add(&mut plan, &answers, &scope, &Names::new(&states.before), shows_traffic);
         add_unknown(&mut plan, &answers, is_join);
-        if wants_advice {
+        if flags.advice {
             advice::add(&mut plan, &states, scope, is_join, &may_continue);
         }
         plan

@@ -9,7 +9,7 @@ use appliance_analysis::diagnosis::{Diagnosis, Inquiry};
 use appliance_analysis::tracer::{Places, Question, Remark};
 use appliance_cluster::access::role::Role;
 use appliance_cluster::records::feature_level::{self, REPLICAS};
-use appliance_protocol::queries::trace::{Host, LiveTraceStatus};
+use appliance_protocol::queries::trace::{Host, LiveTraceStatus, TraceRequest};
 use appliance_registry::error::ApiError;
 use appliance_registry::parallel;
 use appliance_registry::policy_cache::prepared::CachedPolicy;
@@ -20,7 +20,7 @@ use appliance_resources::{Reason, Status, parse_duration};
 use serde_json::json;
 
 use super::authors::Authors;
-use super::{Spec, names, prepare, ways};
+use super::{names, prepare, ways};
 use crate::api::Api;
 use crate::call::Call;
 use crate::{host_facts, queries};
@@ -35,7 +35,7 @@ const FIELDS: [&str; 6] = ["from", "to", "via", "dnat", "live", "for"];
 pub(super) async fn trace(
     api: &Api,
     call: &Call<'_>,
-    spec: &Spec,
+    spec: &TraceRequest,
     mut question: Question,
 ) -> Result<LiveTraceStatus, ApiError> {
     let user = call.caller.name();
@@ -85,7 +85,7 @@ async fn of_sockets(api: &Api, question: &Question) -> Result<Vec<Remark>, ApiEr
 }
 
 /// Checks the fields, and returns the duration.
-fn check(spec: &Spec) -> Result<Option<Duration>, ApiError> {
+fn check(spec: &TraceRequest) -> Result<Option<Duration>, ApiError> {
     if !spec.live {
         return Err(Status::bad_field("spec.for", "only a live trace has a duration").into());
     }
@@ -102,7 +102,7 @@ fn check(spec: &Spec) -> Result<Option<Duration>, ApiError> {
 }
 
 async fn policy(api: &Api, revision: Option<u64>) -> Result<Arc<CachedPolicy>, ApiError> {
-    prepare(api, &Spec { revision, ..Spec::default() }, Vec::new()).await
+    prepare(api, &TraceRequest { revision, ..TraceRequest::default() }, Vec::new()).await
 }
 
 /// Adds the last change to each rule that matched. The number of a rule belongs to the revision that its host enforced.

@@ -18,7 +18,7 @@ mod outlines;
 pub(super) mod state;
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,7 +26,8 @@ use appliance_agent::services;
 use appliance_analysis::diagnosis::{Diagnosis, Facts, Inquiry};
 use appliance_analysis::tracer::{NoteKind, PacketAt, Peer, Question, QuestionError};
 use appliance_analysis::traffic::{Adviser, Names};
-use appliance_protocol::queries::trace::TraceStatus;
+use appliance_protocol::queries::QueryKind;
+use appliance_protocol::queries::trace::{TraceRequest, TraceStatus};
 use appliance_registry::error::ApiError;
 use appliance_registry::history::History;
 use appliance_registry::options::Freshness;
@@ -37,8 +38,7 @@ use appliance_resources::host::state::GapKind;
 use appliance_resources::{AnyResource, Message, Rule, Status};
 use appliance_storage::Revision;
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::json;
 use tokio::time::timeout;
 
 use self::authors::Authors;
@@ -46,57 +46,10 @@ use self::host_states::HostStates;
 use self::local_rules::LocalRules;
 use crate::api::{Answer, Api};
 use crate::call::Call;
-use crate::request::options::takes_lagging;
 use crate::{host_facts, queries};
-
-const KIND: &str = "Trace";
 
 /// How long a trace waits for the leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The question, as clients write it.
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Spec {
-    from: String,
-    to: String,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    interface: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    out_interface: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    via: Option<String>,
-    /// The new destination, if a host translates it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    dnat: Option<SocketAddr>,
-    /// Trace real packets.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    live: bool,
-    /// For how long. Without it, the first packet ends the trace.
-    #[serde(default, rename = "for", skip_serializing_if = "Option::is_none")]
-    duration: Option<String>,
-    /// The state at this revision.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    revision: Option<u64>,
-    /// The state at this time.
-    #[serde(default, skip_serializing_if = "Option::is_none", with = "time::serde::rfc3339::option")]
-    time: Option<time::OffsetDateTime>,
-    /// Objects that replace the stored ones.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    objects: Vec<Value>,
-    /// The state with the open trial.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    trial: bool,
-    /// A step for each rule that does not match.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    rules: bool,
-}
-
-impl Spec {
-    fn is_current(&self) -> bool {
-        self.revision.is_none() && self.time.is_none()
-    }
-}
 
 /// What the hosts on the way say about themselves.
 struct Present {
@@ -108,9 +61,13 @@ struct Present {
 
 impl Present {
     /// Only a client that wants the state of the hosts waits for their answers.
-    async fn gather(api: &Api, call: &Call<'_>, ways: Vec<Vec<PacketAt>>, reported: HostStates) -> Present {
-        let is_inquired = takes_lagging(call.query);
-
+    async fn gather(
+        api: &Api,
+        call: &Call<'_>,
+        ways: Vec<Vec<PacketAt>>,
+        reported: HostStates,
+        is_inquired: bool,
+    ) -> Present {
         let mut facts = Facts::new();
         if is_inquired {
             let wants_drops = queries::traffic::authorise(api, call).is_ok();
@@ -128,10 +85,14 @@ impl Present {
 }
 
 pub(crate) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
-    let spec: Spec = queries::read_spec(call, KIND, body)?;
+    let spec: TraceRequest = queries::read_request(call, body)?;
     let mut question = question(&spec).map_err(Status::from)?;
     if spec.live || spec.duration.is_some() {
-        return queries::created(KIND, &spec, &live::trace(api, call, &spec, question).await?);
+        return queries::created_with_spec(
+            TraceRequest::KIND,
+            json!(spec),
+            &live::trace(api, call, &spec, question).await?,
+        );
     }
 
     let may_be_old = spec.is_current() && !catch_up(api).await;
@@ -159,7 +120,7 @@ pub(crate) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
             host_states::of(api, &if may_be_old { BTreeSet::new() } else { hosts.clone() }).await?;
         local = LocalRules::find(api, &reported).await?;
         if spec.objects.is_empty() {
-            present = Some(Box::pin(Present::gather(api, call, ways, reported)).await);
+            present = Some(Box::pin(Present::gather(api, call, ways, reported, spec.flags.lagging)).await);
         }
     }
     let local_objects = local.by_host.values().flat_map(|objects| objects.values().flatten());
@@ -175,7 +136,7 @@ pub(crate) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     })
     .await??;
 
-    if spec.is_current() && takes_lagging(call.query) {
+    if spec.is_current() && spec.flags.lagging {
         status.lagging = lagging::among(api, &hosts, spec.rules).await;
     }
     status.answer.add_notes(notes);
@@ -189,7 +150,11 @@ pub(crate) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     if !spec.rules {
         status.answer.remarks.retain(|remark| remark.kind.is_obstacle());
     }
-    queries::created(KIND, &Spec { objects: Vec::new(), ..spec }, &status)
+    queries::created_with_spec(
+        TraceRequest::KIND,
+        json!(TraceRequest { objects: Vec::new(), ..spec }),
+        &status,
+    )
 }
 
 /// The packets at both ends, at the routers between them, and at the target of a port forward.
@@ -203,7 +168,7 @@ async fn ways(prepared: &Arc<CachedPolicy>, question: &Question) -> Result<Vec<V
 /// Says whether the answer includes the trial that is open at its revision.
 async fn trial_note(
     api: &Api,
-    spec: &Spec,
+    spec: &TraceRequest,
     revision: Revision,
 ) -> Result<Option<(NoteKind, String)>, ApiError> {
     if !spec.is_current() {
@@ -225,7 +190,7 @@ pub(super) async fn catch_up(api: &Api) -> bool {
     matches!(timeout(LEADER_TIMEOUT, api.registry.wait_until_fresh(Freshness::Latest)).await, Ok(Ok(())))
 }
 
-fn question(spec: &Spec) -> Result<Question, QuestionError> {
+fn question(spec: &TraceRequest) -> Result<Question, QuestionError> {
     let (interface, out_interface) = (spec.interface.clone(), spec.out_interface.clone());
     let question = Question::new(&spec.from, &spec.to)?;
     Ok(Question {
@@ -248,7 +213,11 @@ fn clients(question: &Question) -> Vec<IpAddr> {
 }
 
 /// The policy for an answer, with the bans of these clients.
-async fn prepare(api: &Api, spec: &Spec, clients: Vec<IpAddr>) -> Result<Arc<CachedPolicy>, ApiError> {
+async fn prepare(
+    api: &Api,
+    spec: &TraceRequest,
+    clients: Vec<IpAddr>,
+) -> Result<Arc<CachedPolicy>, ApiError> {
     let registry = &api.registry;
     let mut changes = if spec.trial { state::trial_changes(registry)? } else { Default::default() };
     changes.extend(policy_cache::changes::of_request(&spec.objects, &[])?);

@@ -13,6 +13,7 @@ use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::records::record_store::Versioned;
 use appliance_cluster::records::{self, MemberId, MemberRecord};
 use appliance_host::sockets::connections::{TcpConnection, established};
+use appliance_protocol::trial::DecisionFlags;
 use appliance_registry::error::ApiError;
 use appliance_registry::open_trial::OpenTrial;
 use appliance_registry::options::Freshness;
@@ -26,7 +27,6 @@ use tokio::time::timeout;
 use super::hosts::Hosts;
 use crate::api::Api;
 use crate::call::Call;
-use crate::request::options::confirms_as_quiet;
 
 /// Time limit for new connections to the other voters.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -113,7 +113,7 @@ fn check_connection(call: &Call<'_>, here: &TrialInForce) -> Result<String, Mess
         };
     }
     // A script cannot log in again, so `ctl` has relied on the check for a lock-out.
-    if confirms_as_quiet(call.query) {
+    if DecisionFlags::parse(call.query).quiet {
         return Ok("kept by --keep-if-quiet, without a new login".to_owned());
     }
     let logins = call.possible_logins();

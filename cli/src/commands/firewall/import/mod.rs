@@ -11,13 +11,13 @@ use appliance_importer::{
     ConvertedNat, Firewall, Host, ShellLine, Switch, convertible_nat, read_file, read_live, translate,
 };
 use appliance_planner::peers::label;
+use appliance_protocol::queries::exposure::ExposureRequest;
 use appliance_resources::command::{CommandSpec, ProtectSpec, RuleSpec};
 use appliance_resources::host::state::Protection;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::UDP;
 use appliance_resources::protection::{IMPORTED, SSH_PORT, Scope, Ssh, endpoint_key};
 use appliance_resources::{AnyResource, FailureCause, Kind, Message, Trial, Unknown};
-use serde_json::json;
 
 use self::system::ThisHost;
 use super::send::Command;
@@ -78,7 +78,7 @@ async fn import(
         None => stored::this_host(client, "name the hosts with --to")?,
     };
     let hosts = select(&to, &nodes)?;
-    let before = exposure::ask(client, json!({"hosts": hosts})).await?.hosts;
+    let before = exposure::ask(client, ExposureRequest::of_hosts(&hosts)).await?.hosts;
     let services = before.iter().flat_map(|host| &host.exposure.services);
     let udp_ports = services.filter(|service| service.protocol == UDP).map(|service| service.port).collect();
     let plain = ProtectSpec {
@@ -199,7 +199,7 @@ async fn imported_nat(
     firewall: &Firewall,
     network: &HostNetwork,
 ) -> Result<Vec<ConvertedNat>, CommandError> {
-    let status = exposure::ask(client, json!({})).await?;
+    let status = exposure::ask(client, ExposureRequest::default()).await?;
     let Some(own) = status.hosts.first().filter(|own| !own.exposure.nat.is_empty()) else {
         return Ok(Vec::new());
     };
@@ -270,7 +270,14 @@ async fn planned_ssh_ports(
 async fn found_ssh_ports(client: &Client, plain: &ProtectSpec) -> Result<BTreeSet<u16>, CommandError> {
     let mut ports = BTreeSet::from_iter(plain.ssh_ports.iter().copied());
     if ports.is_empty() {
-        let status = exposure::ask(client, json!({"hosts": plain.hosts, "ssh": true})).await?;
+        let status = exposure::ask(
+            client,
+            ExposureRequest {
+                ssh: true,
+                ..ExposureRequest::of_hosts(plain.hosts.as_deref().unwrap_or_default())
+            },
+        )
+        .await?;
         ports.extend(status.hosts.into_iter().flat_map(|host| host.ssh_ports));
     }
 
@@ -300,7 +307,7 @@ async fn next_steps(
             format!("Without --dry-run, the import {nat}says how to switch the other firewall off.");
         return Ok(vec![Section::Gap, Section::Sentence(sentence.into())]);
     }
-    let status = exposure::ask(client, json!({})).await?;
+    let status = exposure::ask(client, ExposureRequest::default()).await?;
     let state = status.hosts.first().map(|host| host.state().protection);
     let endpoint = stored::find(client, &endpoint_key(client.node().unwrap_or_default())).await?;
     let scope = match &endpoint {
