@@ -38,7 +38,7 @@ use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::enforcement::silent_hosts;
 use crate::host_services::ask;
-use crate::queries::{self, audit, blocks, trace};
+use crate::queries::{self, audit, blocks, released, trace};
 use crate::request::{Scope, Verb};
 
 /// Time limit for the tables of all hosts together. The remaining ones are unknown, and the response still has the state of each host.
@@ -175,7 +175,7 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
     if let ([host], true) = (&mut status.hosts[..], spec.audit) {
         audit::add(api, host, status.revision).await?;
     }
-    let status = if spec.flags.view { status } else { without_view_fields(status) };
+    let status = if spec.flags.view { status } else { released::exposure(status) };
     queries::created(ExposureRequest::KIND, &status)
 }
 
@@ -194,33 +194,6 @@ fn kubernetes_advice(policy: &Policy<'_>, replies: &BTreeMap<String, Reply>) -> 
         policy.may_continue,
     );
     advice.map(|advice| advice.messages).unwrap_or_default()
-}
-
-/// Scripts get the released JSON, which has the same texts in other fields.
-fn without_view_fields(mut status: ExposureStatus) -> ExposureStatus {
-    for list in &mut status.lists {
-        list.problem_parts = Message::default();
-    }
-
-    for host in &mut status.hosts {
-        host.alarms.clear();
-        for gap in host.host_state.iter_mut().flat_map(|state| &mut state.gaps) {
-            gap.parts = Message::default();
-        }
-        for failsafe in &mut host.exposure.failsafes {
-            failsafe.opened_by_title = None;
-        }
-        for endpoint in &mut host.exposure.endpoints {
-            for rule in endpoint.rules.iter_mut().chain(&mut endpoint.outgoing) {
-                rule.title = None;
-                rule.drops.clear();
-            }
-        }
-        for nat in &mut host.exposure.nat {
-            nat.drops.clear();
-        }
-    }
-    status
 }
 
 /// On a reverted server, nothing about its own host shows what has happened. Only a leader has the reports of the others at hand.

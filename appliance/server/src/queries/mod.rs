@@ -11,6 +11,7 @@ pub(crate) mod exposure;
 pub(crate) mod impact;
 pub(crate) mod login_check;
 pub(crate) mod plan;
+mod released;
 pub(crate) mod rule_usage;
 pub(crate) mod ssh_access;
 mod stopped_working;

@@ -24,7 +24,7 @@ use time::OffsetDateTime;
 
 use crate::api::{Answer, Api};
 use crate::call::Call;
-use crate::queries;
+use crate::queries::{self, released};
 use crate::{host_facts, host_services};
 
 /// Upper limit for the flows in a response.
@@ -73,7 +73,7 @@ pub(crate) async fn flows(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let status = if flags.advice {
         Box::pin(with_obstacles(api, status, port.unwrap_or_default())).await?
     } else {
-        without_advice(status)
+        released::traffic(status)
     };
     queries::created(TrafficRequest::KIND, &status)
 }
@@ -134,14 +134,9 @@ pub(super) async fn for_response(
     let advised = queries::calculate(move |may_continue| {
         let adviser = Adviser::new(&after, may_continue);
         status.traffic.flows.iter_mut().for_each(|flow| adviser.add_to(flow));
-        without_advice(status)
+        released::traffic(status)
     });
     advised.await
-}
-
-fn without_advice(mut status: TrafficStatus) -> TrafficStatus {
-    status.traffic.flows.iter_mut().for_each(|flow| flow.description.advice = None);
-    status
 }
 
 /// The number of flows that each host sends.
