@@ -4,5 +4,7 @@ mod advice;
 mod docs;
 mod failures;
 mod imports;
+mod json_fields;
+mod requests;
 mod tidy;
 mod units;

@@ -2,7 +2,7 @@
 //!
 //! [`request`] explains how a request is declared. [`command`], [`transaction`], [`trial`] and [`queries`] are below `/apis/appliance/`.
 //! The other modules are the admin API below `/cluster/`. Some responses contain results of the evaluator, and a Command is declared with
-//! its schema in `appliance-resources`. `tests/source/json_fields.txt` lists all fields, so that none changes by accident.
+//! its schema in `appliance-resources`. `tests/source/json_fields/fields.txt` lists all fields, so that none changes by accident.
 //!
 //! Both sides can have different versions. In a response, a field that some release lacks has a default, and an unknown field or enum
 //! value is no error. A node refuses a request with an unknown field, so a client omits a new field unless it is set.
