@@ -6,9 +6,8 @@
 use std::time::Duration;
 
 use appliance_protocol::admin_plan::AdminChange;
-use appliance_protocol::credentials::{IssuedToken, TokenRequest};
+use appliance_protocol::credentials::TokenRequest;
 use appliance_protocol::members::Recovery;
-use appliance_protocol::path;
 use appliance_protocol::status::{ClusterStatus, MemberRole, MemberStatus};
 use appliance_resources::Message;
 
@@ -16,13 +15,11 @@ use super::args::Recover;
 use super::token::join_command;
 use super::{administer, cluster_status, post, wait_for_status};
 use crate::client::Client;
-use crate::client::route::Admin;
 use crate::cluster_status::{RecoveryCandidate, recovery_candidate};
 use crate::console::printout::Printout;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::table::Table;
-use crate::response::decode;
 use crate::views::page::Page;
 use crate::write::gate::{Consent, Untried};
 
@@ -59,7 +56,7 @@ pub(crate) async fn run(args: &Recover, env: &mut Environment) -> Result<ExitSta
     let checked = untried.pass(env, consent)?;
 
     let wanted = Recovery { cluster: status.cluster.clone(), force: args.force };
-    post(&client, &checked, path::RECOVER, &wanted).await?;
+    post(&client, &checked, &wanted).await?;
     env.console.err(format!("{name} restarts as the only member …\n"));
     let revision = wait_until_recovered(&client).await?;
     env.console.say_either(
@@ -236,9 +233,8 @@ async fn advise_joins(
         description: "after recovery".to_string(),
         ..TokenRequest::default()
     };
-    let token = administer(client, Admin::CreateToken, &wanted).await?;
+    let issued = administer(client, &wanted).await?;
     let names = others.join(", ");
-    let issued: IssuedToken = decode(&token)?;
 
     let advice = match before.answering_member() {
         Some(member) if !member.is_in_group() => {

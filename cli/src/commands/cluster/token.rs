@@ -1,14 +1,13 @@
 //! `token`: creates, lists and revokes join tokens.
 
-use appliance_protocol::credentials::{IssuedToken, List, TokenInfo, TokenRequest};
+use appliance_protocol::credentials::{IssuedToken, List, Revoke, TokenInfo, TokenRequest};
 use appliance_protocol::path;
+use appliance_protocol::request::Request;
 use appliance_resources::Message;
-use serde_json::json;
 
 use super::args::{Token, TokenCreate};
 use super::{administer, get, print_revocation, released};
 use crate::args::cluster::OutputFlag;
-use crate::client::route::Admin;
 use crate::commands::firewall::protect::spec_of_token;
 use crate::console::printout::Printout;
 use crate::environment::Environment;
@@ -50,7 +49,7 @@ pub(crate) async fn run(verb: Token, env: &mut Environment) -> Result<ExitStatus
             // A whole token has its id in the second part, and then its secret.
             let id = id.split('.').nth(1).unwrap_or(&id);
             let client = env.client()?;
-            let answer = administer(&client, Admin::RevokeToken(id), &json!({})).await?;
+            let answer = administer(&client, &Revoke::Token(id)).await?;
             print_revocation(env, &answer, &format!("Token {id} is revoked."));
             Ok(ExitStatus::Success)
         }
@@ -99,7 +98,7 @@ async fn create(args: &TokenCreate, env: &mut Environment) -> Result<ExitStatus,
         protect: spec_of_token(&args.protect, env)?,
         ephemeral_seconds: args.ephemeral.map(|silence| silence.as_secs()),
     };
-    let answer = administer(&env.client()?, Admin::CreateToken, &wanted).await?;
+    let answer = administer(&env.client()?, &wanted.with_json_response()).await?;
     let issued: IssuedToken = decode(&answer)?;
     let uses = match (&args.node_name, args.uses) {
         (Some(name), _) => format!("the node name {name}"),
@@ -167,8 +166,9 @@ pub(crate) fn join_command(issued: &IssuedToken) -> String {
 
 #[test]
 fn join_command_is_the_same_with_an_older_node() {
-    let current = json!({"address": "h1:6443", "nodeName": "h2", "token": "at1.a", "join": "other words"});
-    let older = json!({"join": "appliance run --join h1:6443 --node-name h2 --token at1.a"});
+    let current =
+        serde_json::json!({"address": "h1:6443", "nodeName": "h2", "token": "at1.a", "join": "other words"});
+    let older = serde_json::json!({"join": "appliance run --join h1:6443 --node-name h2 --token at1.a"});
 
     for response in [current, older] {
         let command = join_command(&decode(&response).unwrap());

@@ -3,13 +3,12 @@
 use std::net::IpAddr;
 
 use appliance_analysis::blocked_address::Cause;
-use appliance_protocol::queries::exposure::AddressStatus;
+use appliance_protocol::queries::exposure::{AddressStatus, ExposureFlags, ExposureRequest};
+use appliance_protocol::request::Request;
 use appliance_resources::expiry::Time;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
-use serde_json::json;
 
 use crate::client::Client;
-use crate::client::route::Query;
 use crate::commands::stored;
 use crate::console::printout::{OutputFormat, Printout};
 use crate::environment::Environment;
@@ -26,8 +25,9 @@ pub(super) async fn print(
     address: IpAddr,
     format: OutputFormat,
 ) -> Result<(), CommandError> {
-    let parameters = if env.console.will_show_view(format) { "view=true" } else { "" };
-    let response = stored::query(client, Query::Exposures, parameters, json!({"address": address})).await?;
+    let flags = ExposureFlags { view: env.console.will_show_view(format), ..ExposureFlags::default() };
+    let request = ExposureRequest::of_address(address, flags);
+    let response = stored::query(client, &request.with_json_response()).await?;
     let status: AddressStatus = decode(&response)?;
 
     let printout = Printout::in_format(format)
