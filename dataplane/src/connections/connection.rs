@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use appliance_resources::packet::live_trace::Flow;
-use appliance_resources::packet::{ICMP, ICMP_V6, IcmpMessage, Message, TCP, WITH_PORTS};
+use appliance_resources::packet::{ICMP, ICMP_V6, IcmpMessage, TCP, TransportMessage, WITH_PORTS};
 
 /// A connection of this host, or one that it forwards. Protocols without ports have the port 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,8 +103,8 @@ impl Connection {
     }
 
     /// The protocol and the ports in the packets of the client.
-    pub fn message(&self) -> Message {
-        Message {
+    pub fn message(&self) -> TransportMessage {
+        TransportMessage {
             protocol: self.protocol,
             source_port: self.client.port(),
             port: self.server.port(),

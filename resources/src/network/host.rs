@@ -13,7 +13,7 @@ use crate::address::Family;
 use crate::host::nat::{NatRule, NatTarget};
 use crate::host::source_nat::SourceRule;
 use crate::nat::Nat;
-use crate::packet::{LOOPBACK, Message, Packet, Path};
+use crate::packet::{LOOPBACK, Packet, Path, TransportMessage};
 use crate::protection::FoundBridge;
 use crate::{Links, is_link_local_v6, is_visible_to_others};
 
@@ -293,7 +293,7 @@ impl HostNetwork {
     pub fn receive(
         &self,
         interface: &str,
-        message: Message,
+        message: TransportMessage,
         source: IpAddr,
         destination: IpAddr,
     ) -> Received<'_> {
@@ -309,7 +309,7 @@ impl HostNetwork {
     pub fn arrival<'a>(
         &self,
         interface: &'a str,
-        message: Message,
+        message: TransportMessage,
         source: IpAddr,
         destination: IpAddr,
     ) -> Arrival<'a> {
@@ -327,7 +327,7 @@ impl HostNetwork {
         &self,
         target: Option<&NatTarget>,
         interface: &str,
-        message: Message,
+        message: TransportMessage,
         source: IpAddr,
         destination: IpAddr,
     ) -> Vec<Packet> {

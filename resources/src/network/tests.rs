@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::*;
 use crate::ProtocolName;
-use crate::packet::{Message, Path};
+use crate::packet::{Path, TransportMessage};
 
 fn ip(text: &str) -> IpAddr {
     text.parse().unwrap()
@@ -47,7 +47,8 @@ fn only_the_internet_arrives_at_every_uplink() {
 fn packet_is_routed_after_its_translation() {
     let network = router(Vec::new());
     let way = |to: &str, port| {
-        let received = network.receive("lan", Message::new(ProtocolName::Udp, port), ip("10.0.0.9"), ip(to));
+        let received =
+            network.receive("lan", TransportMessage::new(ProtocolName::Udp, port), ip("10.0.0.9"), ip(to));
         (received.packets[0].path.clone(), received.packets[0].final_destination().to_string())
     };
     let through = |to: &str| Path::Through { from: "lan".into(), to: to.into() };

@@ -11,7 +11,7 @@ use crate::packet::check::Check;
 pub use crate::packet::origin::Reference as Object;
 use crate::packet::origin::{Change, Origin};
 use crate::packet::stage::Stage;
-use crate::packet::{IcmpMessage, Message};
+use crate::packet::{IcmpMessage, TransportMessage};
 use crate::rule::verdict::Verdict;
 use crate::{Action, Kind, ResourceKey};
 
@@ -60,7 +60,7 @@ impl Flow {
     pub fn server(&self) -> String {
         let icmp = self.icmp_type.map(|r#type| IcmpMessage { r#type, code: 0 });
         let message =
-            Message { protocol: self.protocol, source_port: 0, port: self.destination.port(), icmp };
+            TransportMessage { protocol: self.protocol, source_port: 0, port: self.destination.port(), icmp };
         message.server(self.destination.ip())
     }
 }

@@ -226,7 +226,7 @@ pub const ECHO_REQUEST_V6: u8 = 128;
 
 /// What the packet contains, apart from its addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Message {
+pub struct TransportMessage {
     /// The protocol number.
     pub protocol: u8,
     /// The port of the client, or 0.
@@ -237,11 +237,11 @@ pub struct Message {
     pub icmp: Option<IcmpMessage>,
 }
 
-impl Message {
+impl TransportMessage {
     /// The first packet of a connection, or a `ping`. The port is that of the server; protocols without ports have 0.
-    pub fn new(protocol: ProtocolName, port: u16) -> Message {
+    pub fn new(protocol: ProtocolName, port: u16) -> TransportMessage {
         let icmp = |r#type| Some(IcmpMessage { r#type, code: 0 });
-        Message {
+        TransportMessage {
             protocol: protocol.number(),
             source_port: if port == 0 { 0 } else { CLIENT_PORT },
             port,

@@ -8,7 +8,7 @@ use appliance_registry::expanded_change::States;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::check::Check;
 use appliance_resources::packet::stage::InterfaceSide;
-use appliance_resources::packet::{Message, Packet};
+use appliance_resources::packet::{Packet, TransportMessage};
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{AnyResource, ResourceKey};
 
@@ -75,7 +75,8 @@ impl ChangedHost {
     fn gets_another_server(&self, first: &Packet) -> bool {
         let Some(arriving) = first.path.interface(InterfaceSide::Arriving) else { return false };
         let Packet { protocol, source, destination, icmp, .. } = *first;
-        let message = Message { protocol, source_port: source.port(), port: destination.port(), icmp };
+        let message =
+            TransportMessage { protocol, source_port: source.port(), port: destination.port(), icmp };
 
         let target = |network: &HostNetwork| {
             network.receive(arriving, message, source.ip(), destination.ip()).packets.first()?.translated_to

@@ -251,7 +251,7 @@ impl<'a> Fleet<'a> {
                 return Err(Incomplete);
             }
 
-            let message = packet::Message {
+            let message = packet::TransportMessage {
                 protocol: server.protocol,
                 source_port: CLIENT_PORT,
                 port: to.port(),

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use appliance_analysis::tracer::{Member, Peer, PreparedPolicy, Question};
 use appliance_resources::packet::stage::InterfaceSide;
-use appliance_resources::packet::{Message, Packet, Path};
+use appliance_resources::packet::{Packet, Path, TransportMessage};
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{AnyResource, InterfaceAddresses, ReportedAddresses};
 
@@ -55,7 +55,7 @@ impl Traces<'_> {
             names: Default::default(),
             from: Peer::Address(packet.source.ip()),
             to: Peer::Address(packet.destination.ip()),
-            message: Message {
+            message: TransportMessage {
                 protocol: packet.protocol,
                 source_port: packet.source.port(),
                 port: packet.destination.port(),

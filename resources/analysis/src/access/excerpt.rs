@@ -10,7 +10,7 @@ use std::rc::Rc;
 
 use appliance_resources::address::{ByFamily, Family, Range};
 use appliance_resources::is_link_local_v6;
-use appliance_resources::packet::{Message, Packet, Path};
+use appliance_resources::packet::{Packet, Path, TransportMessage};
 
 use super::cells::Place;
 use super::conditions::Condition;
@@ -234,7 +234,7 @@ impl Excerpt<'_> {
     fn packets(&self, position: usize, example: Example, names: &[String]) -> Vec<Packet> {
         let Example { message, peer, place: (at, _), .. } = example;
         let message =
-            Message { source_port: self.port.source_port.unwrap_or(message.source_port), ..message };
+            TransportMessage { source_port: self.port.source_port.unwrap_or(message.source_port), ..message };
 
         if self.port.way == Way::Outgoing {
             let path = Path::between(None, Some(self.interface));

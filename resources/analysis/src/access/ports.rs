@@ -6,7 +6,7 @@ use std::fmt;
 
 use appliance_resources::address::{Family, Range, Ranges};
 use appliance_resources::packet::{
-    ECHO_REQUEST, ECHO_REQUEST_V6, ICMP, ICMP_V6, IcmpMessage, Message, WITH_PORTS,
+    ECHO_REQUEST, ECHO_REQUEST_V6, ICMP, ICMP_V6, IcmpMessage, TransportMessage, WITH_PORTS,
 };
 use appliance_resources::services::{port_text, protocol_text};
 use serde::{Deserialize, Serialize};
@@ -188,14 +188,19 @@ pub(super) fn port_numbers(family: Family, protocols: Option<&[Range]>, ports: O
 }
 
 /// The message with a port number. `source_port` is the code of an ICMP message. `None` if the IP version has no such message.
-pub(super) fn message(number: u128, source_port: u16, family: Family) -> Option<Message> {
+pub(super) fn message(number: u128, source_port: u16, family: Family) -> Option<TransportMessage> {
     let (protocol, port) = split(if number == PING { family.select(PING, PING_V6) } else { number });
     if !matches!(protocol, ICMP | ICMP_V6) {
-        return Some(Message { protocol, source_port, port, icmp: None });
+        return Some(TransportMessage { protocol, source_port, port, icmp: None });
     }
 
     let icmp = Some(IcmpMessage { r#type: port as u8, code: source_port as u8 });
-    (protocol == family.select(ICMP, ICMP_V6)).then_some(Message { protocol, source_port: 0, port: 0, icmp })
+    (protocol == family.select(ICMP, ICMP_V6)).then_some(TransportMessage {
+        protocol,
+        source_port: 0,
+        port: 0,
+        icmp,
+    })
 }
 
 /// The protocol and the port.

@@ -12,7 +12,7 @@ use std::net::IpAddr;
 use appliance_resources::address::{ByFamily, Family, Ranges};
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::stage::InterfaceSide;
-use appliance_resources::packet::{Message, Packet, Path, UNPOLICED};
+use appliance_resources::packet::{Packet, Path, TransportMessage, UNPOLICED};
 
 use super::cells::PortCells;
 use super::conditions::{Condition, DESTINATION};
@@ -272,7 +272,7 @@ impl<T: Clone + Ord> Visitor for PortSearch<'_, T> {
             return judge();
         }
 
-        let Example { message: Message { protocol, source_port, .. }, peer, link, place } = example;
+        let Example { message: TransportMessage { protocol, source_port, .. }, peer, link, place } = example;
         let conditions = conditions.iter().copied().map(std::ptr::from_ref).collect();
         match shared.borrow_mut().entry(CellId { conditions, peer, link, place, protocol, source_port }) {
             Entry::Occupied(known) => Some(known.get().clone()),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use appliance_resources::address::{Family, Range, Ranges};
-use appliance_resources::packet::{CLIENT_PORT, ICMP, ICMP_V6, Message, WITH_PORTS};
+use appliance_resources::packet::{CLIENT_PORT, ICMP, ICMP_V6, TransportMessage, WITH_PORTS};
 
 use super::conditions::{Collector, Condition, SimilarRules};
 use super::dns_names::DnsNames;
@@ -113,7 +113,7 @@ impl<'a> Space<'a> {
         number: u128,
         family: Family,
         conditions: &[&'c Condition],
-    ) -> Vec<(Message, Part<'c>)> {
+    ) -> Vec<(TransportMessage, Part<'c>)> {
         let possible: &[Range] = match split(number).0 {
             ICMP | ICMP_V6 => &[(0, u8::MAX as u128)],
             protocol if WITH_PORTS.contains(&protocol) => &[(CLIENT_PORT as u128, u128::MAX), (1, u128::MAX)],

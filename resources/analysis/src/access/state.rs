@@ -9,7 +9,7 @@ use appliance_resources::is_link_local_v6;
 use appliance_resources::kinds::policy_spec::DEFAULT_TIER;
 use appliance_resources::network::{self, HostNetwork, OWN_NAT_TABLE};
 use appliance_resources::packet::stage::InterfaceSide;
-use appliance_resources::packet::{Message, Packet, Path, UNPOLICED};
+use appliance_resources::packet::{Packet, Path, TransportMessage, UNPOLICED};
 use appliance_resources::protection::COMMENT;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{Action, Kind, ResourceKey, nat};
@@ -73,7 +73,7 @@ impl<'a> State<'a> {
     pub(super) fn receive(
         &self,
         interface: &str,
-        message: Message,
+        message: TransportMessage,
         client: IpAddr,
         server: IpAddr,
     ) -> Vec<Packet> {
@@ -108,7 +108,7 @@ impl<'a> State<'a> {
     fn dnat(
         &self,
         interface: &str,
-        message: Message,
+        message: TransportMessage,
         client: IpAddr,
         server: IpAddr,
     ) -> network::Translation<'_> {
@@ -123,7 +123,7 @@ impl<'a> State<'a> {
         &self,
         target: Option<&NatTarget>,
         interface: &str,
-        message: Message,
+        message: TransportMessage,
         client: IpAddr,
         server: IpAddr,
     ) -> Vec<Packet> {
@@ -140,7 +140,8 @@ impl<'a> State<'a> {
     fn choices(&self, packet: &Packet) -> Vec<Packet> {
         let Some(interface) = packet.path.interface(InterfaceSide::Arriving) else { return Vec::new() };
         let Packet { protocol, source, destination, icmp, .. } = *packet;
-        let message = Message { protocol, source_port: source.port(), port: destination.port(), icmp };
+        let message =
+            TransportMessage { protocol, source_port: source.port(), port: destination.port(), icmp };
 
         let nat = self.dnat(interface, message, source.ip(), destination.ip());
         if !nat.has_choice() {

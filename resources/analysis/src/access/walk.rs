@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use appliance_resources::address::Family;
-use appliance_resources::packet::Message;
+use appliance_resources::packet::TransportMessage;
 
 use super::cells::{Cell, Place};
 use super::conditions::{Condition, DESTINATION, SOURCE};
@@ -25,7 +25,7 @@ pub(super) struct Walk<'a> {
 /// The connection that stands for a cell.
 #[derive(Clone, Copy)]
 pub(super) struct Example {
-    pub(super) message: Message,
+    pub(super) message: TransportMessage,
     pub(super) peer: IpAddr,
     pub(super) link: usize,
     pub(super) place: End,

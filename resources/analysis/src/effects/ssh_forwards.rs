@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use appliance_resources::address::{Family, partition};
 use appliance_resources::nat::{Nat, PortForward};
-use appliance_resources::packet::{CLIENT_PORT, Message, Path, TCP};
+use appliance_resources::packet::{CLIENT_PORT, Path, TCP, TransportMessage};
 use appliance_resources::protection::{SSH_PORT, Ssh};
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{AnyResource, Kind, PolicyType, Port, Rule, is_visible_to_others, parse_net};
@@ -268,7 +268,8 @@ impl<'a> SshForward<'a> {
             return false;
         }
 
-        let message = Message { protocol: TCP, source_port: CLIENT_PORT, port: to.port(), icmp: None };
+        let message =
+            TransportMessage { protocol: TCP, source_port: CLIENT_PORT, port: to.port(), icmp: None };
         let mut question = Question::between(Peer::Address(client), Peer::Address(to.ip()), message);
         question.via = Some(via.to_owned());
         question.assumptions.limits_forwarding = true;

@@ -10,7 +10,9 @@ use appliance_resources::address::Family;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::always_open::DHCP;
-use appliance_resources::packet::{CLIENT_PORT, ICMP_V6, IGMP, IcmpMessage, Message, Path, TCP, UDP};
+use appliance_resources::packet::{
+    CLIENT_PORT, ICMP_V6, IGMP, IcmpMessage, Path, TCP, TransportMessage, UDP,
+};
 use appliance_resources::protection::{BRIDGE_SERVICES, DNS_PORT};
 use appliance_resources::rule::cidr::net_text;
 use appliance_resources::rule::interface;
@@ -91,7 +93,7 @@ struct Collector<'a> {
 /// One packet that may pass without a rule.
 struct Candidate<'a> {
     purpose: Purpose,
-    message: Message,
+    message: TransportMessage,
     peer: IpAddr,
     /// The peers for which `peer` stands. `None` for all.
     peers: Option<String>,
@@ -217,14 +219,14 @@ impl<'a> Collector<'a> {
         let is_ingress = self.direction == PolicyType::Ingress;
         for dhcp in DHCP.into_iter().filter(|dhcp| dhcp.is_ingress == is_ingress) {
             let source_port = dhcp.source.unwrap_or(CLIENT_PORT);
-            let message = Message { source_port, ..to_port(UDP, dhcp.destination) };
+            let message = TransportMessage { source_port, ..to_port(UDP, dhcp.destination) };
             self.add(&Candidate {
                 peer: dhcp.family.unspecified(),
                 ..Candidate::new(Purpose::DhcpClient, message)
             });
         }
 
-        let solicitation = Message { icmp: Some(NEIGHBOUR_SOLICITATION), ..without_ports(ICMP_V6) };
+        let solicitation = TransportMessage { icmp: Some(NEIGHBOUR_SOLICITATION), ..without_ports(ICMP_V6) };
         let mut discovery = Candidate::new(Purpose::NeighbourDiscovery, solicitation);
         discovery.peer = Family::V6.unspecified();
         self.add(&discovery);
@@ -246,7 +248,8 @@ impl<'a> Collector<'a> {
         for bridge in bridges.iter().copied() {
             for request in DHCP.into_iter().filter(|dhcp| !dhcp.is_ingress) {
                 let client_port = request.source.unwrap_or(CLIENT_PORT);
-                let response = Message { source_port: request.destination, ..to_port(UDP, client_port) };
+                let response =
+                    TransportMessage { source_port: request.destination, ..to_port(UDP, client_port) };
 
                 let mut candidate = Candidate::new(Purpose::GuestDhcp, response);
                 candidate.peer = request.family.unspecified();
@@ -309,7 +312,7 @@ impl<'a> Collector<'a> {
 
 impl<'a> Candidate<'a> {
     /// A packet over IPv4 that stands for all peers and interfaces.
-    fn new(purpose: Purpose, message: Message) -> Candidate<'a> {
+    fn new(purpose: Purpose, message: TransportMessage) -> Candidate<'a> {
         Candidate { purpose, message, peer: Family::V4.unspecified(), peers: None, interface: None }
     }
 
@@ -331,12 +334,12 @@ impl<'a> Candidate<'a> {
     }
 }
 
-fn to_port(protocol: u8, port: u16) -> Message {
-    Message { protocol, source_port: CLIENT_PORT, port, icmp: None }
+fn to_port(protocol: u8, port: u16) -> TransportMessage {
+    TransportMessage { protocol, source_port: CLIENT_PORT, port, icmp: None }
 }
 
-fn without_ports(protocol: u8) -> Message {
-    Message { protocol, source_port: 0, port: 0, icmp: None }
+fn without_ports(protocol: u8) -> TransportMessage {
+    TransportMessage { protocol, source_port: 0, port: 0, icmp: None }
 }
 
 fn add_once(list: &mut Vec<String>, item: Option<String>) {

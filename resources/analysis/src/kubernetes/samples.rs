@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use appliance_resources::address::Family;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::network::HostNetwork;
-use appliance_resources::packet::{CLIENT_PORT, Message, Packet, Path, TCP};
+use appliance_resources::packet::{CLIENT_PORT, Packet, Path, TCP, TransportMessage};
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::services::KUBELET_PORT;
 use ipnet::IpNet;
@@ -15,8 +15,8 @@ use crate::access::stranger;
 use crate::evaluator::Reason;
 use crate::tracer::PreparedPolicy;
 
-const TO_KUBELET: Message =
-    Message { protocol: TCP, source_port: CLIENT_PORT, port: KUBELET_PORT, icmp: None };
+const TO_KUBELET: TransportMessage =
+    TransportMessage { protocol: TCP, source_port: CLIENT_PORT, port: KUBELET_PORT, icmp: None };
 
 /// Upper limit for the nodes with samples.
 const NODES_MAX: usize = 64;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 
-use appliance_resources::packet::{Message, Path};
+use appliance_resources::packet::{Path, TransportMessage};
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{OnFailure, PolicyTestCase, PolicyTestEnd};
 
@@ -21,7 +21,7 @@ pub(super) struct Case<'a> {
     policy: &'a PreparedPolicy,
     clients: Rc<End>,
     servers: Rc<End>,
-    messages: Vec<Message>,
+    messages: Vec<TransportMessage>,
     may_continue: &'a dyn Fn() -> bool,
 }
 
@@ -33,7 +33,7 @@ type Change<'c> = (IpAddr, Option<AtAddress<'c>>);
 struct Connection {
     client: IpAddr,
     server: IpAddr,
-    message: Message,
+    message: TransportMessage,
 }
 
 impl<'a> Case<'a> {
@@ -43,13 +43,16 @@ impl<'a> Case<'a> {
         ends: &Ends<'a>,
         may_continue: &'a dyn Fn() -> bool,
     ) -> Case<'a> {
-        let mut messages: Vec<Message> =
-            ports(spec).iter().map(|port| Message::new(spec.protocol, *port)).collect();
+        let mut messages: Vec<TransportMessage> =
+            ports(spec).iter().map(|port| TransportMessage::new(spec.protocol, *port)).collect();
         // An attacker can choose any source port.
         if spec.expect == Verdict::Deny && !spec.ports.is_empty() {
             for usual in messages.clone() {
                 messages.extend(
-                    ends.boundaries.source_ports.iter().map(|port| Message { source_port: *port, ..usual }),
+                    ends.boundaries
+                        .source_ports
+                        .iter()
+                        .map(|port| TransportMessage { source_port: *port, ..usual }),
                 );
             }
         }

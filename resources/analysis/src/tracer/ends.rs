@@ -278,7 +278,7 @@ fn masquerades_guest(network: &HostNetwork, Pair { from, to }: Pair<'_>, questio
 /// Whether a rule of another program may change the source if the host routes this connection.
 pub(super) fn changes_source(
     network: &HostNetwork,
-    message: packet::Message,
+    message: packet::TransportMessage,
     client: IpAddr,
     server: IpAddr,
 ) -> bool {

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 
 use appliance_resources::packet::{
-    CLIENT_PORT, ECHO_REQUEST, ECHO_REQUEST_V6, IcmpMessage, Message, Packet, WITH_PORTS,
+    CLIENT_PORT, ECHO_REQUEST, ECHO_REQUEST_V6, IcmpMessage, Packet, TransportMessage, WITH_PORTS,
 };
 use appliance_resources::rule::domain::AddressNames;
 use appliance_resources::services::protocol_number;
@@ -19,7 +19,7 @@ pub struct Question {
     /// The server.
     pub to: Peer,
     /// The protocol with its ports, or with its ICMP message.
-    pub message: Message,
+    pub message: TransportMessage,
     /// Where the packet arrives at the server or at the router. Without it, the route to the client decides.
     pub interface: Option<String>,
     /// Where the packet leaves the client or the router.
@@ -113,7 +113,7 @@ struct Parts<'a> {
 
 impl Question {
     /// A connection between two ends, on the way that their addresses decide.
-    pub fn between(from: Peer, to: Peer, message: Message) -> Question {
+    pub fn between(from: Peer, to: Peer, message: TransportMessage) -> Question {
         Question {
             from,
             to,
@@ -216,7 +216,7 @@ fn parts(text: &str) -> Result<Parts<'_>, String> {
     Ok(Parts { peer, port, protocol })
 }
 
-fn message(server: &Parts<'_>, client_port: Option<u16>) -> Result<Message, message::Message> {
+fn message(server: &Parts<'_>, client_port: Option<u16>) -> Result<TransportMessage, message::Message> {
     let (name, icmp) = match server.protocol {
         Some(protocol) => {
             protocol.split_once(':').map_or((protocol, None), |(name, icmp)| (name, Some(icmp)))
@@ -246,7 +246,7 @@ fn message(server: &Parts<'_>, client_port: Option<u16>) -> Result<Message, mess
     };
     let icmp = default.map(|default| icmp_message(icmp, default)).transpose()?;
     let source_port = if server.port.is_some() { client_port.unwrap_or(CLIENT_PORT) } else { 0 };
-    Ok(Message { protocol, source_port, port: server.port.unwrap_or(0), icmp })
+    Ok(TransportMessage { protocol, source_port, port: server.port.unwrap_or(0), icmp })
 }
 
 /// `TYPE` or `TYPE:CODE`.

@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use appliance_resources::address::Family;
 use appliance_resources::network::{Arrival, HostNetwork, Interface};
-use appliance_resources::packet::{Message, Packet, Path, TCP, UDP};
+use appliance_resources::packet::{Packet, Path, TCP, TransportMessage, UDP};
 use flate2::read::GzDecoder;
 use proptest::prelude::*;
 
@@ -279,7 +279,7 @@ fn forwarded(client: &str, server: &str, leaving: &str) -> Packet {
     let server: SocketAddr = server.parse().unwrap();
     let path = Path::between(Some("eth0"), Some(leaving));
 
-    Message { protocol: TCP, source_port: 50_000, port: server.port(), icmp: None }.first_packet(
+    TransportMessage { protocol: TCP, source_port: 50_000, port: server.port(), icmp: None }.first_packet(
         path,
         client.parse().unwrap(),
         server,

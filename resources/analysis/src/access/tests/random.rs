@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use appliance_resources::address::Family;
-use appliance_resources::packet::{ICMP, ICMP_V6, IcmpMessage, Message, Packet, Path, UDP};
+use appliance_resources::packet::{ICMP, ICMP_V6, IcmpMessage, Packet, Path, TransportMessage, UDP};
 use appliance_resources::rule::verdict::Verdict;
 
 use super::*;
@@ -52,7 +52,8 @@ impl Oracle {
     fn receive(&self, sent: &Packet) -> Packet {
         let Some(interface) = Connection::of(sent).arriving else { return sent.clone() };
         let Packet { protocol, source, destination, icmp, .. } = *sent;
-        let message = Message { protocol, source_port: source.port(), port: destination.port(), icmp };
+        let message =
+            TransportMessage { protocol, source_port: source.port(), port: destination.port(), icmp };
 
         self.network.receive(interface, message, source.ip(), destination.ip()).packets.remove(0)
     }
@@ -211,15 +212,15 @@ fn packets() -> Vec<Packet> {
     packets
 }
 
-fn messages() -> Vec<Message> {
-    let plain = |protocol| Message { protocol, source_port: 0, port: 0, icmp: None };
+fn messages() -> Vec<TransportMessage> {
+    let plain = |protocol| TransportMessage { protocol, source_port: 0, port: 0, icmp: None };
 
     let mut messages = vec![plain(47), plain(50)];
     for (protocol, r#type, code) in [(ICMP, 8, 0), (ICMP, 8, 1), (ICMP, 13, 0), (ICMP_V6, 128, 0)] {
-        messages.push(Message { icmp: Some(IcmpMessage { r#type, code }), ..plain(protocol) });
+        messages.push(TransportMessage { icmp: Some(IcmpMessage { r#type, code }), ..plain(protocol) });
     }
     for (protocol, source_port) in [(TCP, 80), (TCP, 50_000), (UDP, 81), (UDP, 83)] {
-        messages.extend((80..=84).map(|port| Message { source_port, port, ..plain(protocol) }));
+        messages.extend((80..=84).map(|port| TransportMessage { source_port, port, ..plain(protocol) }));
     }
     messages
 }

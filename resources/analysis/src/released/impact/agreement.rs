@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use appliance_resources::expiry::Time;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::always_open::AlwaysOpen;
-use appliance_resources::packet::{ConnectionState, Message, Packet, Path};
+use appliance_resources::packet::{ConnectionState, Packet, Path, TransportMessage};
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{AnyResource, Kind, PolicyType, ReportedAddresses, Unknown};
 use serde_json::json;
@@ -299,9 +299,9 @@ fn sample(changed: &ChangedVerdict, path: &Path) -> Packet {
     Dimension::ALL.into_iter().fold(changed.packets(), lowest).first_packet(path)
 }
 
-fn message(packet: &Packet) -> Message {
+fn message(packet: &Packet) -> TransportMessage {
     let Packet { protocol, source, destination, icmp, .. } = *packet;
-    Message { protocol, source_port: source.port(), port: destination.port(), icmp }
+    TransportMessage { protocol, source_port: source.port(), port: destination.port(), icmp }
 }
 
 /// The objects are written for a host with the name `h1`.

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::network::HostNetwork;
-use appliance_resources::packet::{CLIENT_PORT, ICMP, ICMP_V6, IcmpMessage, Message, Packet, Path};
+use appliance_resources::packet::{CLIENT_PORT, ICMP, ICMP_V6, IcmpMessage, Packet, Path, TransportMessage};
 use appliance_resources::rule::verdict::Verdict;
 
 use crate::evaluator::Steps;
@@ -160,11 +160,19 @@ fn at_any_interface(flow: &Flow) -> PacketAt {
     PacketAt { host: flow.host.clone(), packet: message.first_packet(path, flow.key.source, server) }
 }
 
-fn message(Key { protocol, port, .. }: Key) -> Message {
+fn message(Key { protocol, port, .. }: Key) -> TransportMessage {
     match (protocol, u8::try_from(port)) {
-        (ICMP | ICMP_V6, Ok(r#type)) => {
-            Message { protocol, source_port: 0, port: 0, icmp: Some(IcmpMessage { r#type, code: 0 }) }
-        }
-        _ => Message { protocol, source_port: if port == 0 { 0 } else { CLIENT_PORT }, port, icmp: None },
+        (ICMP | ICMP_V6, Ok(r#type)) => TransportMessage {
+            protocol,
+            source_port: 0,
+            port: 0,
+            icmp: Some(IcmpMessage { r#type, code: 0 }),
+        },
+        _ => TransportMessage {
+            protocol,
+            source_port: if port == 0 { 0 } else { CLIENT_PORT },
+            port,
+            icmp: None,
+        },
     }
 }
