@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use appliance_resources::packet::live_trace::{Flow, Packet, Recording};
+use appliance_resources::packet::live_trace::{Flow, Recording, TracedPacket};
 use appliance_resources::rule::verdict::Verdict;
 use tokio::time::Instant;
 
@@ -138,7 +138,7 @@ impl Recorder {
 
     fn finish(&mut self, id: u32, verdict: Option<Verdict>) {
         let Some(open) = self.open.remove(&id) else { return };
-        let mut packet = Packet {
+        let mut packet = TracedPacket {
             count: 1,
             from: open.first.source.ip().to_string(),
             to: open.first.server(),
@@ -158,7 +158,7 @@ impl Recorder {
             }
         }
         if self.recording.packets.len() < PACKETS_MAX {
-            self.recording.packets.push(Packet { count: 1, ..packet });
+            self.recording.packets.push(TracedPacket { count: 1, ..packet });
         } else {
             self.recording.incomplete = true;
         }

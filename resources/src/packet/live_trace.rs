@@ -70,7 +70,7 @@ impl Flow {
 #[serde(rename_all = "camelCase", default)]
 pub struct Recording<V: Default = Verdict, A: Default = Action> {
     /// The packets of new connections. Equal ones are listed once.
-    pub packets: Vec<Packet<V, A>>,
+    pub packets: Vec<TracedPacket<V, A>>,
     /// The number of packets that are not listed because their connection was established.
     pub established: u64,
     /// Whether traced packets are missing because a buffer was full.
@@ -80,7 +80,7 @@ pub struct Recording<V: Default = Verdict, A: Default = Action> {
 /// The way of a packet through one host.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Packet<V = Verdict, A: Default = Action> {
+pub struct TracedPacket<V = Verdict, A: Default = Action> {
     /// How many packets took this way.
     pub count: u64,
     /// The address of the client.

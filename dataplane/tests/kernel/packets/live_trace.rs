@@ -65,7 +65,7 @@ fn flow(packet: &Packet) -> Flow {
 }
 
 /// Returns the number of compared rules.
-fn compare(traced: &live_trace::Packet, evaluation: &Evaluation<'_>, context: &str) -> usize {
+fn compare(traced: &live_trace::TracedPacket, evaluation: &Evaluation<'_>, context: &str) -> usize {
     let matched =
         |step: live_trace::Step| Some((step.stage?, step.endpoint, step.policy?, step.rule?, step.action?));
     let mut found: Vec<Match> = traced.steps.iter().cloned().filter_map(matched).collect();

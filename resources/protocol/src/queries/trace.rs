@@ -67,6 +67,6 @@ pub mod received {
 
     pub type LiveTraceStatus = super::LiveTraceStatus<OpenEnum<Verdict>, OpenEnum<Action>>;
     pub type Host = super::Host<OpenEnum<Verdict>, OpenEnum<Action>>;
-    pub type Packet = live_trace::Packet<OpenEnum<Verdict>, OpenEnum<Action>>;
+    pub type Packet = live_trace::TracedPacket<OpenEnum<Verdict>, OpenEnum<Action>>;
     pub type LiveStep = live_trace::Step<OpenEnum<Action>>;
 }
