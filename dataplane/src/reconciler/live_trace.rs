@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_resources::ResourceKey;
-use appliance_resources::packet::live_trace::{Command, DURATION_MAX, FLOWS_MAX, Flow, Recording, Reply};
+use appliance_resources::packet::live_trace::{
+    DURATION_MAX, FLOWS_MAX, Flow, Recording, Reply, TraceCommand,
+};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tracing::{info, warn};
@@ -49,12 +51,13 @@ impl LiveTrace {
     pub(super) fn on_command(
         &mut self,
         id: u64,
-        command: Command,
+        command: TraceCommand,
         reply: &mpsc::Sender<Reply>,
         table: Option<&str>,
     ) {
         let result = match (command, &mut self.running) {
-            (Command::Start { flows, duration }, None) => match Running::new(id, flows, duration, table) {
+            (TraceCommand::Start { flows, duration }, None) => match Running::new(id, flows, duration, table)
+            {
                 Ok(running) => {
                     self.running = Some(Running { starting: Some(reply.clone()), ..running });
                     self.changed = true;
@@ -65,12 +68,12 @@ impl LiveTrace {
             (command, Some(running)) if running.id == id => {
                 running.last_read = Instant::now();
                 let recording = running.recorder.recording().clone();
-                if command == Command::Stop {
+                if command == TraceCommand::Stop {
                     (self.running, self.changed) = (None, true);
                 }
                 Ok(recording)
             }
-            (Command::Start { .. }, Some(_)) => Err("another live trace is running".to_owned()),
+            (TraceCommand::Start { .. }, Some(_)) => Err("another live trace is running".to_owned()),
             _ => Err("the trace has ended early".to_owned()),
         };
         // An error means that the caller does not wait any more.

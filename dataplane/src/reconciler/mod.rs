@@ -47,7 +47,7 @@ use appliance_host::interfaces::{self, Interfaces, Monitor};
 use appliance_host::network::{NetworkReader, follow_bridges};
 use appliance_resources::LostChanges;
 use appliance_resources::packet::always_open::AlwaysOpen;
-use appliance_resources::packet::live_trace::{Command, Reply};
+use appliance_resources::packet::live_trace::{Reply, TraceCommand};
 use tokio::sync::{mpsc, watch};
 use tracing::info;
 
@@ -100,7 +100,7 @@ pub enum Input {
         /// The same for all commands of a trace.
         id: u64,
         /// What to do.
-        command: Command,
+        command: TraceCommand,
         /// Receives one reply.
         reply: mpsc::Sender<Reply>,
     },

@@ -24,7 +24,7 @@ pub const FLOWS_MAX: usize = 64;
 /// What a host does with a trace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Command {
+pub enum TraceCommand {
     /// Begin it.
     Start {
         /// The packets to trace.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
 use appliance_dataplane::Input;
-use appliance_resources::packet::live_trace::{Command, Reply};
+use appliance_resources::packet::live_trace::{Reply, TraceCommand};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
@@ -14,7 +14,7 @@ pub struct TraceRequest {
     /// The same for all commands of a trace.
     pub(crate) id: u64,
     pub(crate) nodes: BTreeSet<String>,
-    pub(crate) command: Command,
+    pub(crate) command: TraceCommand,
 }
 
 /// The way to the dataplane, which starts later than the member. Clones share it.

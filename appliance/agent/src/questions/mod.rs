@@ -7,7 +7,7 @@ pub mod trace_session;
 
 use appliance_analysis::diagnosis::Inquiry;
 use appliance_consensus::transport::{Delivery, NodeQuestion};
-use appliance_resources::packet::live_trace::Command;
+use appliance_resources::packet::live_trace::TraceCommand;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
@@ -55,7 +55,7 @@ impl Question {
     fn delivery(&self) -> Delivery {
         let has_effect = match self {
             Question::Connections(search) => matches!(search.purpose, Purpose::Sever),
-            Question::LiveTrace(request) => request.command != Command::Read,
+            Question::LiveTrace(request) => request.command != TraceCommand::Read,
             Question::Ping
             | Question::Trial(_)
             | Question::Services(_)

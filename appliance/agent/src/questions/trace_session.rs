@@ -6,7 +6,7 @@ use std::time::Duration;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_dataplane::test_clock;
 use appliance_protocol::queries::trace::Host;
-use appliance_resources::packet::live_trace::{Command, Flow, Recording, Reply};
+use appliance_resources::packet::live_trace::{Flow, Recording, Reply, TraceCommand};
 use appliance_resources::rule::verdict::Verdict;
 use tokio::time::{Instant, sleep_until};
 
@@ -32,10 +32,10 @@ pub async fn run(
     let mut session = Session { cluster, id: getrandom::u64().unwrap_or_default(), hosts };
     let longest = duration.unwrap_or(FIRST_PACKET_TIMEOUT);
     let mut ends = Instant::now() + longest;
-    let started = session.send(&nodes, Command::Start { flows, duration: longest }).await;
+    let started = session.send(&nodes, TraceCommand::Start { flows, duration: longest }).await;
     while !started.is_empty() && Instant::now() + test_clock::skipped("live-trace") < ends {
         sleep_until(ends.min(Instant::now() + READ_INTERVAL)).await;
-        session.send(&started, Command::Read).await;
+        session.send(&started, TraceCommand::Read).await;
         if duration.is_none() && session.hosts.iter().any(|host| !host.recording.packets.is_empty()) {
             if verdict(&session.hosts).is_some() {
                 break;
@@ -43,7 +43,7 @@ pub async fn run(
             ends = ends.min(Instant::now() + OTHER_HOSTS_TIMEOUT);
         }
     }
-    session.send(&started, Command::Stop).await;
+    session.send(&started, TraceCommand::Stop).await;
     let hosts = std::mem::take(&mut session.hosts);
     // A host without a reply may still trace.
     let failed = hosts.iter().filter(|host| host.error.is_some());
@@ -72,7 +72,7 @@ struct Session<'a> {
 
 impl Session<'_> {
     /// Sends a command and stores the replies. Returns the nodes that have run it.
-    async fn send(&mut self, nodes: &BTreeSet<String>, command: Command) -> BTreeSet<String> {
+    async fn send(&mut self, nodes: &BTreeSet<String>, command: TraceCommand) -> BTreeSet<String> {
         let mut replies =
             ask(self.cluster, TraceRequest { id: self.id, nodes: nodes.clone(), command }).await;
         for host in self.hosts.iter_mut().filter(|host| nodes.contains(&host.node)) {
@@ -91,7 +91,7 @@ impl Session<'_> {
 
     fn stop_in_background(&self, nodes: BTreeSet<String>) {
         let (cluster, request) =
-            (self.cluster.clone(), TraceRequest { id: self.id, nodes, command: Command::Stop });
+            (self.cluster.clone(), TraceRequest { id: self.id, nodes, command: TraceCommand::Stop });
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move { ask(&cluster, request).await });
         }
