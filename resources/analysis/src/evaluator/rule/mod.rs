@@ -1,6 +1,8 @@
 //! The rules of policies and profiles, prepared for fast comparison with packets.
 
-use std::cmp::Ordering;
+mod comparison;
+mod regions;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -12,14 +14,11 @@ use appliance_resources::rule::domain::{self, AddressNames};
 use appliance_resources::rule::interface;
 use appliance_resources::rule::options::RuleOptions;
 use appliance_resources::{
-    Action, EntityRule, Icmp, Labels, PolicyType, Port, Protocol, ProtocolName, ResourceKey, Selector,
-    parse_net,
+    Action, EntityRule, Icmp, Labels, Port, Protocol, ProtocolName, ResourceKey, Selector, parse_net,
 };
 
 use super::address_set::{AddressSet, Addresses, PortSet};
-use super::area::{Area, Dimension};
 use super::members::Members;
-use super::region::Region;
 use super::selectors::{Peers, peers};
 use super::trace::{Condition, EntityCondition};
 
@@ -254,50 +253,8 @@ impl Rule {
         (self.port_span.0.into(), self.port_span.1.into())
     }
 
-    /// Whether this rule reads as an exception to the other one, if both match some packet: it has fewer peers, or the same peers
-    /// and fewer ports.
-    pub(super) fn is_narrower_than(&self, other: &Rule, direction: PolicyType) -> bool {
-        let [peer, own] = self.peer_and_own_end(direction);
-        let [other_peer, other_own] = other.peer_and_own_end(direction);
-
-        let comparisons = [
-            inclusion(peer, other_peer, Entity::has_addresses_within),
-            inclusion(peer, other_peer, Entity::has_interfaces_within),
-            inclusion(own, other_own, Entity::has_addresses_within),
-            inclusion(self, other, Rule::has_ports_within),
-        ];
-        let first_difference = comparisons.into_iter().find(|order| *order != Some(Ordering::Equal));
-
-        first_difference == Some(Some(Ordering::Less))
-    }
-
-    /// Whether the other rule has all addresses, interfaces and ports of this one, if both match some packet.
-    pub(super) fn is_within(&self, other: &Rule) -> bool {
-        self.has_ports_within(other)
-            && self.source.is_within(&other.source)
-            && self.destination.is_within(&other.destination)
-    }
-
     pub(super) fn names_domains(&self) -> bool {
         !self.source.domains.is_empty() || !self.destination.domains.is_empty()
-    }
-
-    /// Whether the rule is only for some addresses at the other end.
-    pub(super) fn names_peers(&self, direction: PolicyType) -> bool {
-        let [peer, _] = self.peer_and_own_end(direction);
-        peer.nets.is_some() || peer.selected.is_some()
-    }
-
-    fn peer_and_own_end(&self, direction: PolicyType) -> [&Entity; 2] {
-        match direction {
-            PolicyType::Ingress => [&self.source, &self.destination],
-            PolicyType::Egress => [&self.destination, &self.source],
-        }
-    }
-
-    pub(super) fn has_ports_within(&self, other: &Rule) -> bool {
-        let has_protocol = other.protocol.is_none() || other.protocol == self.protocol;
-        has_protocol && other.port_span.0 <= self.port_span.0 && self.port_span.1 <= other.port_span.1
     }
 
     /// The destination port, if the rule has exactly one.
@@ -322,12 +279,6 @@ impl Rule {
         &self.destination.domains
     }
 
-    /// Whether both rules do the same with the packets that they match.
-    pub(crate) fn has_effect_of(&self, other: &Rule) -> bool {
-        let effect = |rule: &Rule| (rule.action, rule.options.limit, rule.options.rejects);
-        effect(self) == effect(other)
-    }
-
     pub(crate) fn allows_without_limit(&self) -> bool {
         self.action == Action::Allow && self.options.limit.is_none()
     }
@@ -343,88 +294,6 @@ impl Rule {
 
     pub(super) fn is_expired(&self) -> bool {
         self.is_expired
-    }
-
-    /// A region with all packets of one IP version that the rule matches. It can have others, too.
-    pub(crate) fn outer_region(&self, family: Family) -> Option<Region> {
-        if self.family.is_some_and(|own| own != family) {
-            return None;
-        }
-        let area = with_message(Area::all(family).with_value(Dimension::Protocol, self.protocol), self.icmp);
-        let mut region = Region::from(area);
-        for (entity, address, port) in self.ends() {
-            region = region.with_addresses(address, entity.nets.as_ref().or(entity.selected.as_deref()));
-            if let Some(ports) = entity.ports.as_ref().filter(|ports| ports.named.is_empty()) {
-                region = region.map(|area| area.with(port, ports.ranges.iter().copied()));
-            }
-        }
-        Some(region)
-    }
-
-    /// A region for each further condition, and then the outer region. The rule treats two packets alike if they are in the same regions.
-    pub(crate) fn regions(&self, family: Family) -> Vec<Region> {
-        // The outer region has the positive conditions. Interfaces are no part of a region: each path has a search of its own.
-        // Neither are DNS names, which the packets of a region lack.
-        let Rule {
-            action: _,
-            options: _,
-            is_expired: _,
-            family: _,
-            protocol: _,
-            not_protocol,
-            icmp: _,
-            not_icmp,
-            port_span: _,
-            source: _,
-            destination: _,
-            is_before_nat: _,
-        } = self;
-        let Some(outer) = self.outer_region(family) else { return Vec::new() };
-
-        let mut regions = Vec::new();
-        if not_protocol.is_some() {
-            regions.push(outer.clone().map(|area| area.with_value(Dimension::Protocol, *not_protocol)));
-        }
-        if not_icmp.is_some() {
-            regions.push(outer.clone().map(|area| with_message(area, *not_icmp)));
-        }
-        for (entity, address, port) in self.ends() {
-            let Entity {
-                nets: _,
-                not_nets,
-                selected,
-                not_selected,
-                selectors: _,
-                ports,
-                not_ports,
-                interfaces: _,
-                domains: _,
-            } = entity;
-            let sets =
-                [not_nets.as_ref(), entity.nets.as_ref().and(selected.as_deref()), not_selected.as_deref()];
-            regions.extend(
-                sets.into_iter().flatten().map(|set| outer.clone().with_addresses(address, Some(set))),
-            );
-            for ports in ports.iter().filter(|ports| !ports.named.is_empty()).chain(not_ports) {
-                regions.push(outer.clone().map(|area| area.with(port, ports.ranges.iter().copied())));
-                for (protocol, number, owner) in ports.named.iter().flat_map(|named| &named.members) {
-                    let with_port = |area: Area| {
-                        area.with_value(Dimension::Protocol, Some(*protocol)).with_value(port, Some(*number))
-                    };
-                    regions.push(outer.clone().map(with_port).with_net(address, Some((*owner).into())));
-                }
-            }
-        }
-        regions.push(outer);
-        regions
-    }
-
-    /// The conditions for each end, with the dimensions of its address and its port.
-    fn ends(&self) -> [(&Entity, Dimension, Dimension); 2] {
-        [
-            (&self.source, Dimension::Source, Dimension::SourcePort),
-            (&self.destination, Dimension::Destination, Dimension::Port),
-        ]
     }
 }
 
@@ -463,25 +332,6 @@ impl Entity {
             interfaces: interfaces[..].into(),
             domains: domains.iter().map(|name| domain::canonical(name)).collect(),
         })
-    }
-
-    /// Whether the other end has all addresses of this one. Exceptions such as `notNets` are not compared.
-    fn has_addresses_within(&self, other: &Entity) -> bool {
-        let own = self.nets.as_ref().or(self.selected.as_deref());
-        let others = other.nets.as_ref().or(other.selected.as_deref());
-
-        others.is_none_or(|others| own.is_some_and(|own| others.covers(own)))
-    }
-
-    fn is_within(&self, other: &Entity) -> bool {
-        let has_domains = other.domains.is_empty()
-            || (!self.domains.is_empty() && self.domains.iter().all(|name| other.domains.contains(name)));
-
-        has_domains && self.has_interfaces_within(other) && self.has_addresses_within(other)
-    }
-
-    fn has_interfaces_within(&self, other: &Entity) -> bool {
-        interface::covers(&other.interfaces, &self.interfaces)
     }
 
     fn mismatch(
@@ -572,16 +422,6 @@ pub(crate) fn only_family(rule: &appliance_resources::Rule) -> Option<Family> {
     nets.find_map(|net| parse_net(net)).map(|net| Family::of(&net))
 }
 
-/// `Less` if the first value is a part of the second one, and `None` if neither contains the other.
-fn inclusion<T>(one: &T, other: &T, is_within: fn(&T, &T) -> bool) -> Option<Ordering> {
-    match (is_within(one, other), is_within(other, one)) {
-        (true, true) => Some(Ordering::Equal),
-        (true, false) => Some(Ordering::Less),
-        (false, true) => Some(Ordering::Greater),
-        (false, false) => None,
-    }
-}
-
 /// Whether the packet is this ICMP message. A missing code stands for all codes.
 fn is_message(wanted: Icmp, packet: &Seen<'_>) -> bool {
     let same = |message: IcmpMessage| {
@@ -595,11 +435,6 @@ fn span(ports: &[Port]) -> (u16, u16) {
     let all = (0, u16::MAX);
     let spans = ports.iter().map(|port| if let Port::Range { min, max } = port { (*min, *max) } else { all });
     spans.reduce(|one, other| (one.0.min(other.0), one.1.max(other.1))).unwrap_or(all)
-}
-
-fn with_message(area: Area, icmp: Option<Icmp>) -> Area {
-    let Some(icmp) = icmp else { return area };
-    area.with_value(Dimension::Port, icmp.r#type).with_value(Dimension::SourcePort, icmp.code)
 }
 
 fn ranges(nets: &[String]) -> Option<Addresses> {
