@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_analysis::access::{
-    AccessRow, AccessTable, Cause, DecidingRule, Decision, Peers, Ports, Share, Target, Unknown, Way,
+    AccessDecision, AccessRow, AccessTable, Cause, DecidingRule, Peers, Ports, Share, Target, Unknown, Way,
 };
 use appliance_analysis::exposure::{HostExposure, RuleExposure};
 use appliance_analysis::words::Author;
@@ -244,7 +244,7 @@ impl<'a> Reader<'a> {
     }
 
     /// A remark in parentheses, with the admitted clients to which it applies. The text is empty if there are none.
-    fn remark(&self, row: &AccessRow, words: &str, applies: fn(&Decision) -> bool) -> String {
+    fn remark(&self, row: &AccessRow, words: &str, applies: fn(&AccessDecision) -> bool) -> String {
         let shares = Vec::from_iter(row.access.passing().filter(|share| applies(&share.decision)));
 
         if shares.is_empty() {
@@ -316,7 +316,7 @@ impl<'a> Reader<'a> {
         }
 
         let is_published = is_published(row);
-        let is_named = |decision: &&Decision| {
+        let is_named = |decision: &&AccessDecision| {
             let is_own_deny = is_rule_of_user(&decision.cause) && self.is_own(row, &decision.cause);
             // The clients that a forward does not translate, such as those of the other IP version, do not explain why it is closed.
             let is_for_server = !is_published || decision.translation.is_some();

@@ -2,7 +2,7 @@
 
 use appliance_analysis::evaluator::{Condition, EntityCondition};
 use appliance_analysis::tracer::{NoteKind, Remark};
-use appliance_analysis::words::{self, Author, Cause};
+use appliance_analysis::words::{self, Author, VerdictCause};
 use appliance_protocol::OpenEnum;
 use appliance_protocol::queries::trace::received::{
     Answer, Choice, Half, LiveStep, LiveTraceStatus, Packet, Step, TraceStatus,
@@ -361,8 +361,8 @@ fn verdict_cell(verdict: &OpenEnum<Verdict>) -> Cell {
     }
 }
 
-fn cause<'a>(step: &'a LiveStep, command: Option<&'a str>) -> Cause<'a> {
-    Cause {
+fn cause<'a>(step: &'a LiveStep, command: Option<&'a str>) -> VerdictCause<'a> {
+    VerdictCause {
         is_allowed: step.action == Some(OpenEnum::Known(Action::Allow)),
         tier: step.tier.as_deref(),
         policy: step.policy.as_ref(),

@@ -24,13 +24,13 @@ pub struct BlockedAddress {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires: Option<String>,
     /// The blocks that have it.
-    pub blocks: Vec<Cause>,
+    pub blocks: Vec<MatchingBlock>,
 }
 
 /// A block that has the address.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Cause {
+pub struct MatchingBlock {
     /// The name of its GlobalNetworkSet.
     pub name: String,
     /// Its entry with the address.
@@ -66,7 +66,7 @@ impl BlockedAddress {
                 let owner = ban::owner_in_name(name)
                     .map(|owner| owner.split_once('-').map_or(owner, |(_hash, words)| words));
                 ends.push(end);
-                blocks.push(Cause {
+                blocks.push(MatchingBlock {
                     name: name.clone(),
                     net: net_text(&net),
                     list: set.metadata.labels.get(LIST).cloned(),

@@ -50,7 +50,7 @@ pub enum Author {
 
 /// What has decided about a packet.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Cause<'a> {
+pub struct VerdictCause<'a> {
     /// Whether the packet has passed.
     pub is_allowed: bool,
     /// The tier of the policy, or the one that has ended.
@@ -127,12 +127,12 @@ pub fn with_rule(problem: &DropProblem, stored: Option<&AnyResource>) -> DropPro
     DropProblem { title: Some(in_sentence), past_docker_command, ..problem.clone() }
 }
 
-impl Cause<'_> {
+impl VerdictCause<'_> {
     /// A rule, or a phrase such as "no rule allows it".
     pub fn text(&self) -> String {
         let Some(policy) = self.policy else { return self.without_policy() };
         if policy.kind == Kind::GlobalNetworkSet.name() {
-            return Cause { policy: None, check: Some(&Check::Blocked), ..*self }.text();
+            return VerdictCause { policy: None, check: Some(&Check::Blocked), ..*self }.text();
         }
 
         let mut text = match (Author::of(policy), self.command) {
@@ -207,8 +207,10 @@ mod tests {
 
     #[test]
     fn only_a_tier_of_the_user_is_named() {
-        let end_of =
-            |tier| Cause { tier: Some(tier), check: Some(&Check::EndOfTier), ..Cause::default() }.text();
+        let end_of = |tier| {
+            VerdictCause { tier: Some(tier), check: Some(&Check::EndOfTier), ..VerdictCause::default() }
+                .text()
+        };
 
         assert_eq!(end_of("default"), "no rule allows it");
         assert_eq!(end_of("security"), "no rule of the tier security allows it");

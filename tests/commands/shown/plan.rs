@@ -1,6 +1,6 @@
 //! The plan that `--impact` prints is the difference between the tables before and after the command has really run.
 
-use appliance_analysis::access::{Access, AccessChange, ChangedRow, Connection, Decision};
+use appliance_analysis::access::{Access, AccessChange, AccessDecision, ChangedRow, Connection};
 use appliance_resources::packet::{ECHO_REQUEST, ICMP, TCP};
 use serde_json::Value;
 
@@ -111,8 +111,8 @@ fn with_service(mut connection: Connection<'_>, (protocol, port): (u8, u16)) -> 
 fn fault_of(
     rows: &[&ChangedRow],
     connection: &Connection<'_>,
-    earlier: &Decision,
-    later: &Decision,
+    earlier: &AccessDecision,
+    later: &AccessDecision,
 ) -> Option<&'static str> {
     if rows.is_empty() {
         return (!earlier.has_effect_of(later)).then_some("a plan lacks a change");
@@ -124,10 +124,10 @@ fn fault_of(
 fn fault_of_row(
     row: &ChangedRow,
     connection: &Connection<'_>,
-    earlier: &Decision,
-    later: &Decision,
+    earlier: &AccessDecision,
+    later: &AccessDecision,
 ) -> Option<&'static str> {
-    let agrees = |access: &Access, expected: &Decision| {
+    let agrees = |access: &Access, expected: &AccessDecision| {
         access.share_of(connection).is_some_and(|share| share.decision.has_effect_of(expected))
             && connection.is_with(&access.admitted) == Some(expected.passes())
     };

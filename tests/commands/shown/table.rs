@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use appliance_analysis::access::{AccessTable, Connection, Decision};
+use appliance_analysis::access::{AccessDecision, AccessTable, Connection};
 
 use super::reason;
 use crate::cluster::Cluster;
@@ -53,7 +53,7 @@ pub(crate) fn check(tables: &Tables, model: &Model, coverage: &mut Coverage) -> 
     Ok(())
 }
 
-fn fault_of(model: &Model, facts: &Facts, probe: Probe, decision: &Decision) -> Option<&'static str> {
+fn fault_of(model: &Model, facts: &Facts, probe: Probe, decision: &AccessDecision) -> Option<&'static str> {
     let targets = reason::nat_targets(model, facts, probe);
     let is_translated_as_expected = match decision.translation {
         None => targets.is_empty() || !decision.passes(),

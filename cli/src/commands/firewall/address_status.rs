@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use appliance_analysis::blocked_address::Cause;
+use appliance_analysis::blocked_address::MatchingBlock;
 use appliance_protocol::queries::exposure::AddressStatus;
 use appliance_resources::expiry::Time;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
@@ -107,7 +107,7 @@ fn describe(AddressStatus { verdict, notes, .. }: &AddressStatus) -> String {
     lines.iter().map(|line| format!("{}\n", printable(line))).collect()
 }
 
-fn what(Cause { net, list, owner, host, .. }: &Cause) -> String {
+fn what(MatchingBlock { net, list, owner, host, .. }: &MatchingBlock) -> String {
     let place = host.as_ref().map(|host| format!(", only on {host}")).unwrap_or_default();
 
     match (list, owner) {
@@ -117,8 +117,8 @@ fn what(Cause { net, list, owner, host, .. }: &Cause) -> String {
     }
 }
 
-fn cause(block: &Cause) -> String {
-    let Cause { expires, change, .. } = block;
+fn cause(block: &MatchingBlock) -> String {
+    let MatchingBlock { expires, change, .. } = block;
     let what = what(block);
     let origin = match change {
         Some(change) if change.reason.is_empty() => {

@@ -6,7 +6,7 @@ use appliance_resources::address::Ranges;
 use serde::{Deserialize, Serialize};
 
 use super::cells::{Place, PortCells, results};
-use super::decision::Decision;
+use super::decision::AccessDecision;
 use super::focus::Focus;
 use super::hosts::ClusterSearch;
 use super::inventory::Inventory;
@@ -180,8 +180,8 @@ impl HostGroup {
 impl Content {
     fn of(
         search: &HostSearch<'_>,
-        cells: &PortCells<[Decision; 2]>,
-        places: &[&Place<[Decision; 2]>],
+        cells: &PortCells<[AccessDecision; 2]>,
+        places: &[&Place<[AccessDecision; 2]>],
     ) -> Option<Content> {
         let results = results(places.iter().copied());
         if results.iter().all(|[before, after]| before.has_effect_of(after)) {

@@ -18,7 +18,7 @@ use super::ports::port_numbers;
 use super::row::Way;
 use super::sets::SetList;
 use super::state::State;
-use crate::evaluator::{AddressSet, Addresses, Dimension, PlacedRule, Region};
+use crate::evaluator::{AddressSet, AddressUnion, Dimension, PlacedRule, Region};
 
 /// If more rules than this differ only in their addresses, they count as one. A thousand denied clients then need one packet.
 const SIMILAR_RULES_MAX: usize = 64;
@@ -186,7 +186,7 @@ impl Collector<'_> {
     }
 
     /// Lets similar rules count as one, and returns the addresses of all of them.
-    fn join(&mut self, rules: &[(&PlacedRule<'_>, Region)], end: usize) -> Addresses {
+    fn join(&mut self, rules: &[(&PlacedRule<'_>, Region)], end: usize) -> AddressUnion {
         for (placed, _) in rules {
             self.similar.entry(placed.policy.clone()).or_default().insert(placed.index);
         }
@@ -237,7 +237,7 @@ impl Collector<'_> {
             }
 
             for (key, set) in own {
-                let addresses = Addresses(Arc::new([Arc::clone(set)]));
+                let addresses = AddressUnion(Arc::new([Arc::clone(set)]));
                 if let Some(list) = state.policy.object(key).and_then(|block| block.meta().labels.get(LIST)) {
                     self.sets.name(&addresses, Some(position), || Group::named(&format!("list {list}")));
                 }
@@ -247,7 +247,7 @@ impl Collector<'_> {
         conditions
     }
 
-    pub(super) fn with_end(&mut self, ports: Ranges, end: usize, addresses: &Addresses) -> Condition {
+    pub(super) fn with_end(&mut self, ports: Ranges, end: usize, addresses: &AddressUnion) -> Condition {
         let mut condition = Condition::of_ports(ports);
         condition.ends[end] = Some(self.sets.add(addresses));
         condition

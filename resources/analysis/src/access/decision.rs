@@ -12,9 +12,9 @@ use crate::words;
 /// What a host does with some connections.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Decision {
+pub struct AccessDecision {
     /// Whether they pass.
-    pub outcome: Outcome,
+    pub outcome: AccessOutcome,
     /// If they pass and NAT chooses their target by chance: the number of targets for which they fail nevertheless.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub denied_targets: usize,
@@ -37,7 +37,7 @@ pub struct Decision {
 /// Whether a connection passes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Outcome {
+pub enum AccessOutcome {
     /// It passes.
     Allowed,
     /// The host drops it.
@@ -149,14 +149,14 @@ pub struct DecidingRule {
     pub expires: Option<String>,
 }
 
-impl Decision {
+impl AccessDecision {
     /// Whether the connections pass, perhaps with a limit.
     pub fn passes(&self) -> bool {
-        self.outcome == Outcome::Allowed
+        self.outcome == AccessOutcome::Allowed
     }
 
     /// Whether connections that pass with this decision fail with a later one, lose their replies, or reach another server.
-    pub(super) fn is_lost_by(&self, later: &Decision) -> bool {
+    pub(super) fn is_lost_by(&self, later: &AccessDecision) -> bool {
         let [old, new] = [self, later].map(|decision| decision.translation.unwrap_or_default());
         let keeps_nat =
             (old.address, old.port) == (new.address, new.port) && (new.masquerades || !old.masquerades);
@@ -167,12 +167,12 @@ impl Decision {
     }
 
     /// Whether connections that fail with this decision pass with a later one.
-    pub(super) fn is_gained_by(&self, later: &Decision) -> bool {
+    pub(super) fn is_gained_by(&self, later: &AccessDecision) -> bool {
         later.passes() && (!self.passes() || later.denied_targets < self.denied_targets)
     }
 
     /// Whether a client notices no difference between two decisions.
-    pub fn has_effect_of(&self, other: &Decision) -> bool {
+    pub fn has_effect_of(&self, other: &AccessDecision) -> bool {
         self.outcome == other.outcome
             && self.denied_targets == other.denied_targets
             && self.is_one_way == other.is_one_way
@@ -208,7 +208,9 @@ impl fmt::Display for Translation {
 /// A rule, or a phrase such as "no rule allows it".
 impl fmt::Display for Cause {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let of_check = |check: Check| words::Cause { check: Some(&check), ..words::Cause::default() }.text();
+        let of_check = |check: Check| {
+            words::VerdictCause { check: Some(&check), ..words::VerdictCause::default() }.text()
+        };
 
         let text = match self {
             Cause::Rule(rule) => rule.to_string(),
@@ -232,10 +234,12 @@ impl fmt::Display for Cause {
             Cause::OnlyForNat => of_check(Check::OnlyForNat),
             Cause::NotForwarded => of_check(Check::NotForwarded),
             Cause::Bridged => of_check(Check::Bridged),
-            Cause::EndOfTier { tier } => {
-                words::Cause { tier: Some(tier), check: Some(&Check::EndOfTier), ..words::Cause::default() }
-                    .text()
+            Cause::EndOfTier { tier } => words::VerdictCause {
+                tier: Some(tier),
+                check: Some(&Check::EndOfTier),
+                ..words::VerdictCause::default()
             }
+            .text(),
             Cause::NoRoute => "no route leads to the target".to_owned(),
             Cause::NoRule => of_check(Check::End),
             Cause::Other => of_check(Check::PolicyUnknown),

@@ -12,13 +12,13 @@ use appliance_resources::rule::domain::{self, AddressNames};
 use ipnet::IpNet;
 
 use super::sides::stranger;
-use crate::evaluator::Addresses;
+use crate::evaluator::AddressUnion;
 
 /// The names and patterns, in the canonical form.
 #[derive(Default)]
 pub(super) struct DnsNames {
     /// The addresses of each name, and whether they are real.
-    pub(super) addresses: BTreeMap<String, (Addresses, bool)>,
+    pub(super) addresses: BTreeMap<String, (AddressUnion, bool)>,
     by_address: BTreeMap<IpAddr, Vec<String>>,
     /// The names that the host has not looked up.
     unresolved: Vec<String>,
@@ -49,7 +49,7 @@ impl DnsNames {
     }
 
     /// The addresses of each name that has this pattern.
-    pub(super) fn matching(&self, pattern: &str) -> Vec<&Addresses> {
+    pub(super) fn matching(&self, pattern: &str) -> Vec<&AddressUnion> {
         if !domain::is_wildcard(pattern) {
             return Vec::from_iter(self.addresses.get(pattern).map(|(addresses, _)| addresses));
         }

@@ -12,7 +12,7 @@ use appliance_resources::packet::stage::Stage;
 
 use super::any_network::{AnyNetwork, forwarding_all};
 use super::cells::results;
-use super::decision::Decision;
+use super::decision::AccessDecision;
 use super::focus::Focus;
 use super::inventory::{Inventory, assumed_network};
 use super::ports::{Ports, port_numbers};
@@ -152,10 +152,10 @@ fn rules_before_nat<'a>(state: &'a State<'_>) -> Vec<&'a Rule> {
     lists.into_iter().flatten().map(|placed| placed.rule).filter(|rule| rule.is_before_nat).collect()
 }
 
-fn lifts_limit(before: &Decision, after: &Decision) -> bool {
+fn lifts_limit(before: &AccessDecision, after: &AccessDecision) -> bool {
     before.limit.is_some() && after.passes() && after.limit.is_none()
 }
 
-fn gets_replies(before: &Decision, after: &Decision) -> bool {
+fn gets_replies(before: &AccessDecision, after: &AccessDecision) -> bool {
     before.is_one_way && after.passes() && !after.is_one_way
 }

@@ -10,7 +10,7 @@ use appliance_resources::address::{Family, Range, Ranges};
 use appliance_resources::packet::CLIENT_PORT;
 
 use super::cells::{Place, PortCells, results};
-use super::decision::Decision;
+use super::decision::AccessDecision;
 use super::naming::Namer;
 use super::ports::{PING, Ports, has_most_protocols};
 use super::row::{Access, Share, Target, Unknown, Way};
@@ -156,14 +156,14 @@ impl HostSearch<'_> {
     /// Who reaches some places in one state. Each result has a decision for each state.
     pub(super) fn access<const N: usize>(
         &self,
-        cells: &PortCells<[Decision; N]>,
-        places: &[&Place<[Decision; N]>],
+        cells: &PortCells<[AccessDecision; N]>,
+        places: &[&Place<[AccessDecision; N]>],
         state: usize,
     ) -> Access {
         let namer = Namer::new(self, cells, Some(state));
         let decisions =
             BTreeSet::from_iter(results(places.iter().copied()).into_iter().map(|result| &result[state]));
-        let share = |decision: &Decision| Share {
+        let share = |decision: &AccessDecision| Share {
             decision: decision.clone(),
             peers: namer.peers(places, |result| result[state] == *decision),
         };

@@ -50,7 +50,7 @@ mod tests;
 mod walk;
 
 pub use self::change::{AccessChange, ChangeScope, HostGroup};
-pub use self::decision::{Cause, DecidingRule, Decision, Outcome, Translation};
+pub use self::decision::{AccessDecision, AccessOutcome, Cause, DecidingRule, Translation};
 pub use self::inventory::Inventory;
 pub use self::peers::{Addresses, Group, Peers, PeersPart};
 pub use self::ports::Ports;

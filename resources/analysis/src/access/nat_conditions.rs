@@ -12,7 +12,7 @@ use super::focus::nat_ports;
 use super::ports::{port_number, port_numbers};
 use super::row::Way;
 use super::state::State;
-use crate::evaluator::Addresses;
+use crate::evaluator::AddressUnion;
 
 impl Collector<'_> {
     /// Masquerading depends on the client and the server, and so can the route and the way through a bridge.
@@ -41,7 +41,7 @@ impl Collector<'_> {
             sets.extend(routing.routes.iter().map(|route| (DESTINATION, vec![route.to])));
         }
         sets.into_iter()
-            .map(|(end, nets)| self.with_end(Ranges::all(), end, &Addresses::from_iter(nets)))
+            .map(|(end, nets)| self.with_end(Ranges::all(), end, &AddressUnion::from_iter(nets)))
             .collect()
     }
 

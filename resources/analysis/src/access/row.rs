@@ -8,7 +8,7 @@ use appliance_resources::packet::stage::InterfaceSide;
 use appliance_resources::packet::{Packet, Path};
 use serde::{Deserialize, Serialize};
 
-use super::decision::{Cause, Decision, Outcome};
+use super::decision::{AccessDecision, AccessOutcome, Cause};
 use super::peers::{Addresses, Peers, has_interface, interfaces_text, items_max};
 use super::ports::Ports;
 use crate::words::Author;
@@ -106,7 +106,7 @@ pub struct Access {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Share {
     /// The decision.
-    pub decision: Decision,
+    pub decision: AccessDecision,
     /// The clients, or the servers of outgoing connections.
     pub peers: Peers,
 }
@@ -314,7 +314,7 @@ impl fmt::Display for Access {
             parts.clear();
         }
 
-        let rejected = self.shares.iter().filter(|share| share.decision.outcome == Outcome::Rejected);
+        let rejected = self.shares.iter().filter(|share| share.decision.outcome == AccessOutcome::Rejected);
         for (position, (peers, remark)) in parts.into_iter().enumerate() {
             formatter.write_str(if position == 0 { "" } else { "; " })?;
             peers.fmt(formatter)?;
@@ -342,7 +342,7 @@ impl fmt::Display for Detour {
 }
 
 /// The limit, the translation and the lack of replies in parentheses, or an empty text.
-fn remark(decision: &Decision) -> String {
+fn remark(decision: &AccessDecision) -> String {
     let limit = decision.limit.iter().map(|limit| format!("limit {limit}"));
     let mut words = Vec::from_iter(limit.chain(decision.translation.iter().map(ToString::to_string)));
     if decision.denied_targets > 0 {

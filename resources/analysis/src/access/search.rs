@@ -16,7 +16,7 @@ use appliance_resources::packet::{Packet, Path, TransportMessage, UNPOLICED};
 
 use super::cells::PortCells;
 use super::conditions::{Condition, DESTINATION};
-use super::decision::Decision;
+use super::decision::AccessDecision;
 use super::focus::Focus;
 use super::inventory::Inventory;
 use super::links::{Link, Links};
@@ -115,7 +115,7 @@ impl<'a> HostSearch<'a> {
     }
 
     /// What a state does with the connection that begins with this packet.
-    pub(crate) fn decision(&self, state: usize, packet: &Packet) -> Decision {
+    pub(crate) fn decision(&self, state: usize, packet: &Packet) -> AccessDecision {
         let similar = &self.space.similar;
         self.states[state]
             .decision(packet, |policy, index| similar.get(policy).is_some_and(|rules| rules.contains(&index)))
@@ -130,7 +130,7 @@ impl<'a> HostSearch<'a> {
     ///
     /// A decision depends only on the conditions. So the peers that the rule for a port does not name are judged once for all such
     /// ports. Other judges can look at the port itself, and cannot share their results.
-    pub(super) fn decisions<const N: usize>(&self, way: Way) -> Vec<PortCells<[Decision; N]>> {
+    pub(super) fn decisions<const N: usize>(&self, way: Way) -> Vec<PortCells<[AccessDecision; N]>> {
         let judge =
             |packets: &[Packet], _| std::array::from_fn(|state| self.decision(state, &packets[state]));
 

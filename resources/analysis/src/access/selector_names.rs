@@ -8,7 +8,7 @@ use appliance_resources::{AnyResource, EntityRule, Kind};
 
 use super::conditions::Collector;
 use super::peers::Group;
-use crate::evaluator::{Addresses, PlacedRule};
+use crate::evaluator::{AddressUnion, PlacedRule};
 use crate::tracer::PreparedPolicy;
 
 impl Collector<'_> {
@@ -60,7 +60,7 @@ fn site_text(policy: &PreparedPolicy, selector: &str) -> Option<String> {
 }
 
 /// Only a label gets the number of its hosts. The name of a host or a list has no equals sign, and that of a site has a colon.
-fn selector_label(policy: &PreparedPolicy, name: Option<String>, addresses: &Addresses) -> Group {
+fn selector_label(policy: &PreparedPolicy, name: Option<String>, addresses: &AddressUnion) -> Group {
     let mut hosts = BTreeSet::new();
     if name.as_ref().is_some_and(|name| name.contains('=') && !name.contains(':')) {
         for (key, object) in policy.objects().of_kind(Kind::HostEndpoint) {

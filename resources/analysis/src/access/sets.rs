@@ -12,7 +12,7 @@ use appliance_resources::address::{ByFamily, Family, Range, Ranges, number};
 use ipnet::IpNet;
 
 use super::peers::Group;
-use crate::evaluator::{AddressClasses, AddressSet, Addresses};
+use crate::evaluator::{AddressClasses, AddressSet, AddressUnion};
 
 /// Upper limit for the networks that a group lists.
 const NETS_MAX: usize = 256;
@@ -40,7 +40,7 @@ pub(super) struct Sets {
 }
 
 pub(super) struct Set {
-    addresses: Addresses,
+    addresses: AddressUnion,
     pub(super) classes: Ranges,
     /// The group without its networks. If it `has_more`, the addresses are only stand-ins.
     pub(super) label: Group,
@@ -51,7 +51,7 @@ pub(super) struct Set {
 
 impl SetList {
     /// The position of a set, which is added if it is new.
-    pub(super) fn add(&mut self, addresses: &Addresses) -> usize {
+    pub(super) fn add(&mut self, addresses: &AddressUnion) -> usize {
         let content = Family::ALL.map(|family| Vec::from_iter(addresses.ranges(family).take(FEW_RANGES)));
         let is_long = content.iter().any(|ranges| ranges.len() == FEW_RANGES);
         if is_long || self.positions.contains_key(&addresses.0.as_ptr()) {
@@ -66,7 +66,7 @@ impl SetList {
         position
     }
 
-    fn add_by_identity(&mut self, addresses: &Addresses) -> usize {
+    fn add_by_identity(&mut self, addresses: &AddressUnion) -> usize {
         *self.positions.entry(addresses.0.as_ptr()).or_insert_with(|| {
             self.sets.push(Set {
                 addresses: addresses.clone(),
@@ -82,7 +82,7 @@ impl SetList {
     /// Gives a set the name that it has in one state, or in all.
     pub(super) fn name(
         &mut self,
-        addresses: &Addresses,
+        addresses: &AddressUnion,
         state: Option<usize>,
         label: impl FnOnce() -> Group,
     ) {

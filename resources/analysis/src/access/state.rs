@@ -14,7 +14,7 @@ use appliance_resources::protection::COMMENT;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{Action, Kind, ResourceKey, nat};
 
-use super::decision::{Cause, DecidingRule, Decision, Outcome, Translation};
+use super::decision::{AccessDecision, AccessOutcome, Cause, DecidingRule, Translation};
 use super::nat_index::NatIndex;
 use crate::evaluator::{Evaluator, Explanation, OwnTranslation, Reason, RuleResult};
 use crate::tracer::PreparedPolicy;
@@ -163,7 +163,7 @@ impl<'a> State<'a> {
         &self,
         packet: &Packet,
         is_one_of_many: impl Fn(&ResourceKey, usize) -> bool,
-    ) -> Decision {
+    ) -> AccessDecision {
         let explanation = self.evaluator.explain_delivery(packet);
         let choices = if explanation.is_tracked { self.choices(packet) } else { Vec::new() };
 
@@ -177,11 +177,11 @@ impl<'a> State<'a> {
         let has_route = self.has_route(packet);
 
         let outcome = match explanation.verdict {
-            Verdict::Allow if has_route => Outcome::Allowed,
+            Verdict::Allow if has_route => AccessOutcome::Allowed,
             _ if rule.is_some_and(|rule| rule.action == Action::Deny && rule.options.rejects) => {
-                Outcome::Rejected
+                AccessOutcome::Rejected
             }
-            _ => Outcome::Denied,
+            _ => AccessOutcome::Denied,
         };
         let cause = match (explanation.reason, explanation.published_by.or(explanation.last_match)) {
             _ if explanation.verdict == Verdict::Allow && !has_route => Cause::NoRoute,
@@ -189,17 +189,17 @@ impl<'a> State<'a> {
             (Reason::Rule, Some((policy, rule))) => Cause::Rule(self.deciding_rule(policy, rule)),
             _ => self.cause_without_rule(&explanation, packet),
         };
-        let limit = if outcome == Outcome::Allowed { explanation.limit } else { None };
-        let is_one_way = outcome == Outcome::Allowed && explanation.denies_only_reply;
-        let has_detour = outcome != Outcome::Allowed && self.has_detour(packet);
+        let limit = if outcome == AccessOutcome::Allowed { explanation.limit } else { None };
+        let is_one_way = outcome == AccessOutcome::Allowed && explanation.denies_only_reply;
+        let has_detour = outcome != AccessOutcome::Allowed && self.has_detour(packet);
 
         let fails = |choice: &&Packet| {
             self.evaluator.explain_delivery(choice).verdict == Verdict::Deny || !self.has_route(choice)
         };
         let denied_targets =
-            if outcome == Outcome::Allowed { choices.iter().filter(fails).count() } else { 0 };
+            if outcome == AccessOutcome::Allowed { choices.iter().filter(fails).count() } else { 0 };
 
-        Decision {
+        AccessDecision {
             outcome,
             denied_targets,
             limit: limit.map(|limit| limit.to_string()),

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::facts::HostFacts;
 use super::needs::needs_bridge_filter;
-use super::obstacle::{Cause, Diagnosis, advice_for_ban};
+use super::obstacle::{Diagnosis, ObstacleCause, advice_for_ban};
 use crate::blocked_address::BlockedAddress;
 
 /// Upper limit for the obstacles of one client. CrowdSec bans a client on all hosts.
@@ -74,7 +74,7 @@ impl<'a> Diagnosis<'a> {
     }
 
     fn on_host(&self, client: IpAddr, host: &str, facts: &'a HostFacts) -> Vec<Message> {
-        let sentence = |cause: Cause<'_>, connections: String, by: Option<&ForeignDrop>| {
+        let sentence = |cause: ObstacleCause<'_>, connections: String, by: Option<&ForeignDrop>| {
             let text = Message::from(format!("On {host}, {}.", cause.text(&connections)));
 
             match by.filter(|by| by.program.as_deref().is_some_and(bans_clients)) {
@@ -85,12 +85,11 @@ impl<'a> Diagnosis<'a> {
 
         let bans =
             Vec::from_iter(facts.bans[&client].iter().filter(|ban| self.meets_client(ban, host, client)));
-        let mut found = Vec::from_iter(
-            bans.iter()
-                .map(|ban| sentence(Cause::Ban(&ban.by), self.banned_connections(ban, host), Some(&ban.by))),
-        );
+        let mut found = Vec::from_iter(bans.iter().map(|ban| {
+            sentence(ObstacleCause::Ban(&ban.by), self.banned_connections(ban, host), Some(&ban.by))
+        }));
         if facts.rejected_routes.contains(&client) {
-            found.push(sentence(Cause::RejectedRoute(client), "its connections".to_owned(), None));
+            found.push(sentence(ObstacleCause::RejectedRoute(client), "its connections".to_owned(), None));
         }
 
         for flow in facts.drops.iter().filter(|flow| flow.key.source == client) {

@@ -27,10 +27,10 @@ pub struct Diagnosis<'a> {
 /// What stops a connection at one host, even if our rules allow it.
 pub(super) struct Obstacle<'a> {
     pub(super) at: &'a PacketAt,
-    pub(super) cause: Cause<'a>,
+    pub(super) cause: ObstacleCause<'a>,
 }
 
-pub(super) enum Cause<'a> {
+pub(super) enum ObstacleCause<'a> {
     /// The policy of a chain in another table is certain to drop the packet.
     ChainPolicy(ForeignDrop),
     /// The host has seen that no connection of the same rule gets through. If that rule names no port, these can have had other ports.
@@ -51,8 +51,9 @@ impl<'a> Diagnosis<'a> {
     /// The first filter on the way that drops the connection, and then the socket if that refuses it.
     pub(super) fn obstacles(&self, way: &'a [PacketAt]) -> Vec<Obstacle<'a>> {
         let filter = way.iter().find_map(|at| Some(Obstacle { at, cause: self.filter(at)? }));
-        let socket =
-            way.last().and_then(|at| Some(Obstacle { at, cause: Cause::Unserved(self.unserved(at)?) }));
+        let socket = way
+            .last()
+            .and_then(|at| Some(Obstacle { at, cause: ObstacleCause::Unserved(self.unserved(at)?) }));
 
         filter.into_iter().chain(socket).collect()
     }
@@ -61,7 +62,10 @@ impl<'a> Diagnosis<'a> {
     pub fn beside_rules(&self, way: &'a [PacketAt]) -> Option<String> {
         let obstacles = self.obstacles(way);
         let lasting = obstacles.iter().filter(|obstacle| {
-            matches!(obstacle.cause, Cause::Ban(_) | Cause::RejectedRoute(_) | Cause::Unserved(_))
+            matches!(
+                obstacle.cause,
+                ObstacleCause::Ban(_) | ObstacleCause::RejectedRoute(_) | ObstacleCause::Unserved(_)
+            )
         });
         let texts = Vec::from_iter(lasting.map(|Obstacle { at, cause }| format!("on {}, {cause}", at.host)));
 
@@ -74,61 +78,68 @@ impl<'a> Diagnosis<'a> {
         let for_drop = |by| self.policy.advice_for_drop(&at.host, &at.packet, by);
 
         match cause {
-            Cause::Ban(by) | Cause::Dropped { by, .. } if is_ban(by) => {
+            ObstacleCause::Ban(by) | ObstacleCause::Dropped { by, .. } if is_ban(by) => {
                 Some(advice_for_ban(by, &at.host, at.packet.source.ip()))
             }
-            Cause::ChainPolicy(by) => for_drop(by),
-            Cause::SameRule { by, .. } | Cause::Ban(by) | Cause::Dropped { by, .. } => for_drop(by),
-            Cause::RejectedRoute(client) => {
+            ObstacleCause::ChainPolicy(by) => for_drop(by),
+            ObstacleCause::SameRule { by, .. }
+            | ObstacleCause::Ban(by)
+            | ObstacleCause::Dropped { by, .. } => for_drop(by),
+            ObstacleCause::RejectedRoute(client) => {
                 Some(Message::from(format!("To see that route, run on {}: ", at.host)).shell(format!(
                     "ip -{} route list match {client}",
                     Family::of_address(*client).version()
                 )))
             }
-            Cause::OverLimit { .. } => None,
-            Cause::Unserved(unserved) => Some(unserved.advice().into()),
+            ObstacleCause::OverLimit { .. } => None,
+            ObstacleCause::Unserved(unserved) => Some(unserved.advice().into()),
         }
     }
 
     /// What a recorded drop says about the next connection of its flow.
-    pub(super) fn cause_of(&self, flow: &'a Flow) -> Cause<'a> {
+    pub(super) fn cause_of(&self, flow: &'a Flow) -> ObstacleCause<'a> {
         let seconds_ago = flow.last_seconds_ago;
 
         match &flow.decision.foreign {
-            Some(by) => Cause::Dropped { by, seconds_ago },
-            None => Cause::OverLimit { why: Names::new(self.policy).why(flow), seconds_ago },
+            Some(by) => ObstacleCause::Dropped { by, seconds_ago },
+            None => ObstacleCause::OverLimit { why: Names::new(self.policy).why(flow), seconds_ago },
         }
     }
 
-    fn filter(&self, at: &PacketAt) -> Option<Cause<'a>> {
+    fn filter(&self, at: &PacketAt) -> Option<ObstacleCause<'a>> {
         let PacketAt { host, packet } = at;
         if let Some(by) = self.policy.foreign_drop(host, packet) {
-            return Some(Cause::ChainPolicy(by));
+            return Some(ObstacleCause::ChainPolicy(by));
         }
 
         let facts = self.facts.get(host)?;
         let recent = || facts.drops.iter().find(|flow| is_of(flow, packet)).map(|flow| self.cause_of(flow));
-        let route = || facts.rejected_routes.get(&packet.source.ip()).copied().map(Cause::RejectedRoute);
+        let route =
+            || facts.rejected_routes.get(&packet.source.ip()).copied().map(ObstacleCause::RejectedRoute);
 
         self.same_rule(at, facts).or_else(|| self.ban(at, facts)).or_else(route).or_else(recent)
     }
 
-    fn same_rule(&self, PacketAt { host, packet }: &PacketAt, facts: &'a HostFacts) -> Option<Cause<'a>> {
+    fn same_rule(
+        &self,
+        PacketAt { host, packet }: &PacketAt,
+        facts: &'a HostFacts,
+    ) -> Option<ObstacleCause<'a>> {
         // A predicted problem can concern a part of a rule, so only the policy of its chain says which packets it stops.
         let mut observed = facts.drop_problems.iter().filter(|problem| !problem.is_predicted).peekable();
         observed.peek()?;
 
         let named = self.policy.evaluator(host).named_connections(packet)?;
         let problem = observed.find(|problem| problem.connections == named)?;
-        Some(Cause::SameRule { by: &problem.by, names_port: named.port.is_some() })
+        Some(ObstacleCause::SameRule { by: &problem.by, names_port: named.port.is_some() })
     }
 
-    fn ban(&self, PacketAt { host, packet }: &PacketAt, facts: &'a HostFacts) -> Option<Cause<'a>> {
+    fn ban(&self, PacketAt { host, packet }: &PacketAt, facts: &'a HostFacts) -> Option<ObstacleCause<'a>> {
         let unknown = HostNetwork::default();
         let network = self.policy.network(host).unwrap_or(&unknown);
 
         let ban = facts.bans.get(&packet.source.ip())?.iter().find(|ban| ban.stops(packet, network))?;
-        Some(Cause::Ban(&ban.by))
+        Some(ObstacleCause::Ban(&ban.by))
     }
 
     fn unserved(&self, PacketAt { host, packet }: &PacketAt) -> Option<Unserved<'a>> {
@@ -156,28 +167,30 @@ impl<'a> Diagnosis<'a> {
 }
 
 /// A clause about the connection, such as `fail2ban drops it (…)`.
-impl fmt::Display for Cause<'_> {
+impl fmt::Display for ObstacleCause<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&self.text("it"))
     }
 }
 
-impl Cause<'_> {
+impl ObstacleCause<'_> {
     /// The clause with another name for the connections.
     pub(super) fn text(&self, connections: &str) -> String {
         match self {
-            Cause::ChainPolicy(by) => by.drops(connections),
-            Cause::SameRule { by, names_port: false } => by.drops("other connections of the same rule"),
-            Cause::SameRule { by, .. } | Cause::Ban(by) => by.drops(connections),
-            Cause::RejectedRoute(client) => format!("a route discards the replies to {client}"),
-            Cause::Dropped { by, seconds_ago } => {
+            ObstacleCause::ChainPolicy(by) => by.drops(connections),
+            ObstacleCause::SameRule { by, names_port: false } => {
+                by.drops("other connections of the same rule")
+            }
+            ObstacleCause::SameRule { by, .. } | ObstacleCause::Ban(by) => by.drops(connections),
+            ObstacleCause::RejectedRoute(client) => format!("a route discards the replies to {client}"),
+            ObstacleCause::Dropped { by, seconds_ago } => {
                 let place = by.place().map(|place| format!(" ({place})")).unwrap_or_default();
                 format!("{} dropped {connections} {}{place}", by.who(), age(*seconds_ago))
             }
-            Cause::OverLimit { why, seconds_ago } => {
+            ObstacleCause::OverLimit { why, seconds_ago } => {
                 format!("a rate limit dropped {connections} {} ({why})", age(*seconds_ago))
             }
-            Cause::Unserved(unserved) => unserved.to_string(),
+            ObstacleCause::Unserved(unserved) => unserved.to_string(),
         }
     }
 }

@@ -10,7 +10,7 @@ use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::text::printable;
 
 use super::needs::{UnmetNeeds, translates};
-use super::obstacle::{Cause, Diagnosis, Obstacle};
+use super::obstacle::{Diagnosis, Obstacle, ObstacleCause};
 use super::sockets::{has_sockets, server_of};
 use crate::evaluator::{Reason, Steps};
 use crate::tracer::{Answer, NoteKind, PacketAt, Question, Remark};
@@ -62,7 +62,7 @@ impl<'a> Diagnosis<'a> {
     /// The remarks for a live trace, which sees the filters by itself, but not the socket.
     pub fn of_sockets(&self, ways: &'a [Vec<PacketAt>]) -> Vec<Remark> {
         let mut answer = Answer::default();
-        self.add_obstacles(ways, &mut answer, |cause| matches!(cause, Cause::Unserved(_)));
+        self.add_obstacles(ways, &mut answer, |cause| matches!(cause, ObstacleCause::Unserved(_)));
         answer.remarks
     }
 
@@ -70,7 +70,7 @@ impl<'a> Diagnosis<'a> {
         &self,
         ways: &'a [Vec<PacketAt>],
         answer: &mut Answer,
-        is_wanted: fn(&Cause<'_>) -> bool,
+        is_wanted: fn(&ObstacleCause<'_>) -> bool,
     ) {
         let by_way = Vec::from_iter(ways.iter().map(|way| self.obstacles(way)));
         let has = |obstacles: &[Obstacle<'_>], at_socket| {
@@ -111,7 +111,7 @@ impl<'a> Diagnosis<'a> {
         let kind = if is_in_pipe(cause) { NoteKind::ForeignDrop } else { NoteKind::Obstacle };
         let mut notes = vec![(kind, format!("{host} allows the connection{way}, but {cause}").into())];
 
-        if matches!(cause, Cause::SameRule { .. }) {
+        if matches!(cause, ObstacleCause::SameRule { .. }) {
             let note = format!(
                 "{host} has seen this for the recent connections of the rule; check this one with --live"
             );
@@ -203,12 +203,12 @@ impl<'a> Diagnosis<'a> {
 }
 
 /// Whether the released text in a pipe has a note for this cause.
-fn is_in_pipe(cause: &Cause<'_>) -> bool {
-    matches!(cause, Cause::ChainPolicy(_) | Cause::SameRule { .. })
+fn is_in_pipe(cause: &ObstacleCause<'_>) -> bool {
+    matches!(cause, ObstacleCause::ChainPolicy(_) | ObstacleCause::SameRule { .. })
 }
 
 fn is_at_socket(obstacle: &Obstacle<'_>) -> bool {
-    matches!(obstacle.cause, Cause::Unserved(_))
+    matches!(obstacle.cause, ObstacleCause::Unserved(_))
 }
 
 fn remark(answer: &mut Answer, kind: NoteKind, text: String) {

@@ -15,7 +15,7 @@ pub(super) type Findings = BTreeMap<Finding, Connections>;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Finding {
     /// Connections get this verdict, although the change does not name them.
-    SideEffect { verdict: Verdict, cause: Cause },
+    SideEffect { verdict: Verdict, cause: ChangeCause },
     /// A new rule takes these connections from an earlier one, which its author has probably meant to keep.
     Overrules { verdict: Verdict, new: ResourceKey, earlier: ResourceKey },
     /// An added rule does not decide, because this policy comes first.
@@ -48,7 +48,7 @@ pub(super) enum Finding {
 
 /// Why a verdict changes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Cause {
+pub(super) enum ChangeCause {
     RuleEnds(ResourceKey),
     RuleBegins(ResourceKey),
     /// Another rule of the same policy matches.

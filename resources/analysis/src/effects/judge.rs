@@ -11,7 +11,7 @@ use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{Action, ResourceKey};
 
 use super::conflicts::Conflict;
-use super::finding::{Cause, Exemption, Finding, Obstacle};
+use super::finding::{ChangeCause, Exemption, Finding, Obstacle};
 use super::statement::{Claim, Statement};
 use crate::access::HostSearch;
 use crate::evaluator::{Evaluator, Explanation, MatchingRule, Passage, Reason};
@@ -312,9 +312,11 @@ impl<'a> Judge<'a> {
 
         let cause = self.cause(before, after, cell);
         let is_setting = match &cause {
-            Cause::RuleEnds(policy) | Cause::RuleBegins(policy) => self.is_setting_of_protect(policy),
-            Cause::OtherRule(_) | Cause::EndOfTier(_) => false,
-            Cause::Other => true,
+            ChangeCause::RuleEnds(policy) | ChangeCause::RuleBegins(policy) => {
+                self.is_setting_of_protect(policy)
+            }
+            ChangeCause::OtherRule(_) | ChangeCause::EndOfTier(_) => false,
+            ChangeCause::Other => true,
         };
         if is_setting && self.statement.names_settings_of(self.host) {
             return None;
@@ -322,9 +324,9 @@ impl<'a> Judge<'a> {
         Some(Finding::SideEffect { verdict: after.verdict, cause })
     }
 
-    fn cause(&self, before: &Explanation<'_>, after: &Explanation<'_>, cell: Cell<'_>) -> Cause {
+    fn cause(&self, before: &Explanation<'_>, after: &Explanation<'_>, cell: Cell<'_>) -> ChangeCause {
         if comes_before_rules(before.reason) || comes_before_rules(after.reason) {
-            return Cause::Other;
+            return ChangeCause::Other;
         }
 
         let is_absent = |state: &Evaluator, packet: &Packet, policy: &ResourceKey| {
@@ -333,24 +335,24 @@ impl<'a> Judge<'a> {
         if let Some((policy, _)) = before.last_match
             && is_absent(self.after, cell.after, policy)
         {
-            return Cause::RuleEnds(policy.clone());
+            return ChangeCause::RuleEnds(policy.clone());
         }
         if let Some((policy, _)) = after.last_match
             && is_absent(self.before, cell.before, policy)
         {
-            return Cause::RuleBegins(policy.clone());
+            return ChangeCause::RuleBegins(policy.clone());
         }
         if let Some(policy) = after.policy()
             && before.policy() == Some(policy)
         {
-            return Cause::OtherRule(policy.clone());
+            return ChangeCause::OtherRule(policy.clone());
         }
 
         match (before.reason, after.reason) {
             (Reason::TierDefault { tier, .. }, _) | (_, Reason::TierDefault { tier, .. }) => {
-                Cause::EndOfTier(tier.to_owned())
+                ChangeCause::EndOfTier(tier.to_owned())
             }
-            _ => Cause::Other,
+            _ => ChangeCause::Other,
         }
     }
 

@@ -16,7 +16,7 @@ use appliance_resources::{AnyResource, Kind, Message, ResourceKey, Rule, Selecto
 
 use super::connections::Connections;
 use super::defaults::{always_open, stays_open, uncovered_guests};
-use super::finding::{Cause, Finding, Findings, Obstacle};
+use super::finding::{ChangeCause, Finding, Findings, Obstacle};
 use super::ssh_forwards::SshForward;
 use super::statement::{Origin, Statement};
 use crate::tracer::PreparedPolicy;
@@ -202,26 +202,28 @@ impl Wording<'_> {
             && self.statement.rules.keys().filter(|stated| *stated != policy).all(is_for_any_address)
     }
 
-    fn cause(&self, cause: &Cause, verdict: Verdict) -> Message {
+    fn cause(&self, cause: &ChangeCause, verdict: Verdict) -> Message {
         let explained = |policy, effect: &str| self.quoted(policy).then(effect).then(self.because(policy));
 
         match cause {
-            Cause::RuleEnds(policy) if self.after.objects().get(policy).is_none() => {
+            ChangeCause::RuleEnds(policy) if self.after.objects().get(policy).is_none() => {
                 self.quoted(policy).then(" is deleted")
             }
-            Cause::RuleEnds(policy) => explained(policy, " no longer applies"),
-            Cause::RuleBegins(policy) => explained(policy, " applies now"),
-            Cause::OtherRule(policy) => explained(policy, " decides differently now"),
-            Cause::EndOfTier(_) if !self.has_yaml() => match verdict {
+            ChangeCause::RuleEnds(policy) => explained(policy, " no longer applies"),
+            ChangeCause::RuleBegins(policy) => explained(policy, " applies now"),
+            ChangeCause::OtherRule(policy) => explained(policy, " decides differently now"),
+            ChangeCause::EndOfTier(_) if !self.has_yaml() => match verdict {
                 Verdict::Deny => "these connections need a rule now".into(),
                 Verdict::Allow => "these connections no longer need a rule".into(),
             },
-            Cause::EndOfTier(tier) if verdict == Verdict::Deny => {
+            ChangeCause::EndOfTier(tier) if verdict == Verdict::Deny => {
                 format!("the tier {tier} applies now, and denies what none of its rules allows or passes on")
                     .into()
             }
-            Cause::EndOfTier(tier) => format!("the tier {tier} no longer denies them at its end").into(),
-            Cause::Other => "the settings of the host or the order of its rules change".into(),
+            ChangeCause::EndOfTier(tier) => {
+                format!("the tier {tier} no longer denies them at its end").into()
+            }
+            ChangeCause::Other => "the settings of the host or the order of its rules change".into(),
         }
     }
 

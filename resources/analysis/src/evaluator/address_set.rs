@@ -16,7 +16,7 @@ pub struct AddressSet {
 
 /// The addresses that are in at least one of some sets. Selectors share the sets, so a large one exists only once.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Addresses(pub(crate) Arc<[Arc<AddressSet>]>);
+pub(crate) struct AddressUnion(pub(crate) Arc<[Arc<AddressSet>]>);
 
 impl FromIterator<IpNet> for AddressSet {
     fn from_iter<I: IntoIterator<Item = IpNet>>(nets: I) -> AddressSet {
@@ -68,19 +68,19 @@ impl AddressSet {
     }
 }
 
-impl From<AddressSet> for Addresses {
-    fn from(set: AddressSet) -> Addresses {
-        Addresses(Arc::new([Arc::new(set)]))
+impl From<AddressSet> for AddressUnion {
+    fn from(set: AddressSet) -> AddressUnion {
+        AddressUnion(Arc::new([Arc::new(set)]))
     }
 }
 
-impl FromIterator<IpNet> for Addresses {
-    fn from_iter<I: IntoIterator<Item = IpNet>>(nets: I) -> Addresses {
+impl FromIterator<IpNet> for AddressUnion {
+    fn from_iter<I: IntoIterator<Item = IpNet>>(nets: I) -> AddressUnion {
         AddressSet::from_iter(nets).into()
     }
 }
 
-impl Addresses {
+impl AddressUnion {
     /// The ranges of one IP version, set by set.
     pub(crate) fn ranges(&self, family: Family) -> impl Iterator<Item = Range> {
         self.0.iter().flat_map(move |set| (0..).map_while(move |position| set.range(family, position)))
@@ -91,7 +91,7 @@ impl Addresses {
     }
 
     /// Whether each range of the other addresses lies within one of these sets.
-    pub(super) fn covers(&self, other: &Addresses) -> bool {
+    pub(super) fn covers(&self, other: &AddressUnion) -> bool {
         other.0.iter().all(|set| self.has_set(set))
     }
 

@@ -8,7 +8,7 @@ use appliance_resources::blocks::only_host;
 use appliance_resources::expiry::Time;
 use appliance_resources::{Kind, ResourceKey};
 
-use super::address_set::{AddressSet, Addresses};
+use super::address_set::{AddressSet, AddressUnion};
 use super::objects::Objects;
 
 /// Smaller blocks are joined, so that a packet needs few lookups.
@@ -27,7 +27,7 @@ type Block = (ResourceKey, Arc<AddressSet>);
 #[derive(Default, PartialEq, Eq)]
 pub(super) struct Blocks {
     pub(super) each: Vec<Block>,
-    pub(super) all: Addresses,
+    pub(super) all: AddressUnion,
 }
 
 impl ClusterBlocks {
@@ -63,7 +63,7 @@ impl Blocks {
     fn new(each: Vec<Block>) -> Blocks {
         let sets = || each.iter().map(|(_, set)| set);
         let small = Arc::new(AddressSet::union(sets().filter(|set| set.len() < LARGE).map(|set| &**set)));
-        let all = Addresses(sets().filter(|set| set.len() >= LARGE).cloned().chain([small]).collect());
+        let all = AddressUnion(sets().filter(|set| set.len() >= LARGE).cloned().chain([small]).collect());
         Blocks { each, all }
     }
 

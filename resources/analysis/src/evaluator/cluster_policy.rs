@@ -13,7 +13,7 @@ use appliance_resources::packet::stage::Stage;
 use appliance_resources::protection::endpoint_key;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Selector, TierAction, node_configuration};
 
-use super::address_set::Addresses;
+use super::address_set::AddressUnion;
 use super::blocks::{Blocks, ClusterBlocks};
 use super::host::Settings;
 use super::members::Members;
@@ -72,7 +72,7 @@ pub(super) struct Placement {
 enum Reusable {
     All,
     /// The policies that use only these sets.
-    WithSets(BTreeSet<*const Addresses>),
+    WithSets(BTreeSet<*const AddressUnion>),
 }
 
 impl Reusable {
@@ -311,7 +311,7 @@ impl TieredPolicy {
     }
 
     /// Whether the rules are prepared, and need no other members than those of these sets.
-    fn uses_only(&self, sets: &BTreeSet<*const Addresses>) -> bool {
+    fn uses_only(&self, sets: &BTreeSet<*const AddressUnion>) -> bool {
         let Some(Ok(rules)) = self.rules.get() else { return false };
         let mut rules = rules.ingress.iter().chain(&rules.egress);
         rules.all(|rule| rule.uses_only(|set| sets.contains(&Arc::as_ptr(set))))

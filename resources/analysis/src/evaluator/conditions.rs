@@ -13,7 +13,7 @@ use appliance_resources::{Kind, PolicyType, ResourceKey, parse_net};
 use ipnet::IpNet;
 
 use super::Evaluator;
-use super::address_set::{AddressSet, Addresses};
+use super::address_set::{AddressSet, AddressUnion};
 use super::area::{Area, Dimension};
 use super::endpoint::Endpoint;
 use super::policies::Profile;
@@ -97,7 +97,7 @@ impl Evaluator {
     }
 
     /// The workload behind an interface, and its addresses.
-    pub(crate) fn workload_at(&self, interface: &str) -> Option<(&ResourceKey, &Addresses)> {
+    pub(crate) fn workload_at(&self, interface: &str) -> Option<(&ResourceKey, &AddressUnion)> {
         let endpoint = self.endpoints.get(self.interfaces.own.get(interface)?)?;
         (endpoint.key.kind == Kind::WorkloadEndpoint).then_some((&endpoint.key, &endpoint.sources))
     }
@@ -116,7 +116,7 @@ impl Evaluator {
     }
 
     /// Each block with its addresses, and all blocked addresses.
-    pub(crate) fn block_sets(&self) -> (&[(ResourceKey, Arc<AddressSet>)], &Addresses) {
+    pub(crate) fn block_sets(&self) -> (&[(ResourceKey, Arc<AddressSet>)], &AddressUnion) {
         (&self.blocks.each, &self.blocks.all)
     }
 
@@ -171,7 +171,7 @@ impl Evaluator {
             regions.push(from_port(port(UDP, dhcp.destination), dhcp.source));
         }
 
-        let admitted: Option<Addresses> =
+        let admitted: Option<AddressUnion> =
             self.cluster_access.as_ref().map(|nets| nets.iter().copied().collect());
         for number in &open.inbound {
             regions.push(port(TCP, *number));
@@ -199,9 +199,9 @@ impl Evaluator {
     /// The conditions for the addresses of the members, in both IP versions.
     pub(crate) fn member_regions(&self) -> Vec<Region> {
         let open = &self.host.always_open;
-        let mut sets: Vec<(u16, Dimension, Addresses)> = Vec::new();
+        let mut sets: Vec<(u16, Dimension, AddressUnion)> = Vec::new();
         if self.cluster_access.is_some() {
-            let clients: Addresses = open.sources.iter().copied().map(IpNet::from).collect();
+            let clients: AddressUnion = open.sources.iter().copied().map(IpNet::from).collect();
             sets.extend(open.inbound.iter().map(|port| (*port, Dimension::Source, clients.clone())));
         }
 
@@ -212,7 +212,7 @@ impl Evaluator {
         sets.extend(
             servers
                 .into_iter()
-                .map(|(port, nets)| (port, Dimension::Destination, Addresses::from_iter(nets))),
+                .map(|(port, nets)| (port, Dimension::Destination, AddressUnion::from_iter(nets))),
         );
 
         let regions = sets.iter().flat_map(|(port, end, addresses)| {

@@ -8,7 +8,7 @@ use appliance_resources::packet::stage::{AtTheEnd, EndpointKind, PolicyClass, St
 use appliance_resources::protection::Scope;
 use appliance_resources::{AnyResource, Kind, ResourceKey};
 
-use super::address_set::{AddressSet, Addresses};
+use super::address_set::{AddressSet, AddressUnion};
 use super::cluster_policy::{ClusterPolicy, Placement};
 use super::policies::{Profile, Rules, Tier};
 
@@ -16,7 +16,7 @@ use super::policies::{Profile, Rules, Tier};
 pub(super) struct Endpoint {
     pub(super) key: ResourceKey,
     /// The source addresses of the workload.
-    pub(super) sources: Addresses,
+    pub(super) sources: AddressUnion,
     /// The policies by stage. Stages without policies are missing.
     pub(super) tiers: BTreeMap<Stage, Vec<Tier>>,
     pub(super) profiles: Vec<Profile>,

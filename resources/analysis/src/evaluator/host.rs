@@ -11,7 +11,7 @@ use appliance_resources::{Links, parse_net};
 use ipnet::IpNet;
 use regex_lite::Regex;
 
-use super::address_set::{AddressSet, Addresses};
+use super::address_set::{AddressSet, AddressUnion};
 use super::kernel_forwarding::KernelForwarding;
 
 /// A host, as far as policy depends on it.
@@ -68,7 +68,7 @@ pub(super) struct FailsafeGroup {
     pub(super) protocol: u8,
     pub(super) port: u16,
     /// `None` for all addresses.
-    pub(super) remote: Option<Addresses>,
+    pub(super) remote: Option<AddressUnion>,
     pub(super) interface: Option<String>,
 }
 
@@ -135,11 +135,11 @@ impl FailsafeGroup {
         }
 
         // Groups with the same ranges share a set, because each set is work for a search.
-        let mut sets: BTreeMap<Vec<Option<IpNet>>, Option<Addresses>> = BTreeMap::new();
+        let mut sets: BTreeMap<Vec<Option<IpNet>>, Option<AddressUnion>> = BTreeMap::new();
         let mut groups = Vec::new();
         for ((protocol, port, interface), nets) in ranges {
             let remote = sets.entry(nets).or_insert_with_key(|nets| {
-                nets.iter().copied().collect::<Option<AddressSet>>().map(Addresses::from)
+                nets.iter().copied().collect::<Option<AddressSet>>().map(AddressUnion::from)
             });
             groups.push(FailsafeGroup {
                 protocol,

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use appliance_resources::selector::Restriction;
 use appliance_resources::{AnyResource, Kind, Labels, Protocol, ResourceKey, Selector, parse_net};
 
-use super::address_set::{AddressSet, Addresses, PortSet};
+use super::address_set::{AddressSet, AddressUnion, PortSet};
 use super::objects::Objects;
 
 /// Small sets are joined up to about this number of networks, so that a selector needs few lookups.
@@ -25,7 +25,7 @@ pub(super) struct Members {
     contributors: Vec<Contributor>,
     /// The positions of the contributors, by label and value.
     by_label: BTreeMap<String, BTreeMap<String, Vec<usize>>>,
-    addresses: SharedSets<Addresses>,
+    addresses: SharedSets<AddressUnion>,
     /// The joined networks of several contributors, by their positions.
     joined: Mutex<BTreeMap<Vec<usize>, Weak<AddressSet>>>,
     ports: SharedSets<PortSet>,
@@ -75,7 +75,7 @@ impl Members {
     }
 
     /// The addresses of all objects that the selector matches.
-    pub(super) fn addresses(&self, selector: &Selector) -> Found<Addresses> {
+    pub(super) fn addresses(&self, selector: &Selector) -> Found<AddressUnion> {
         self.addresses.get_or_add(selector.canonical(), selector, || self.find_addresses(selector))
     }
 
@@ -91,7 +91,7 @@ impl Members {
     }
 
     /// Reuses the address sets of an earlier state that still have the same members, and returns them.
-    pub(super) fn reuse_unchanged(&self, earlier: &Members) -> Vec<Arc<Addresses>> {
+    pub(super) fn reuse_unchanged(&self, earlier: &Members) -> Vec<Arc<AddressUnion>> {
         let used = earlier.addresses.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
         self.reuse_joined(earlier);
         let unchanged = used.into_iter().filter_map(|(id, (selector, set))| {
@@ -124,7 +124,7 @@ impl Members {
         *self.joined.lock().unwrap_or_else(PoisonError::into_inner) = kept;
     }
 
-    fn find_addresses(&self, selector: &Selector) -> Found<Addresses> {
+    fn find_addresses(&self, selector: &Selector) -> Found<AddressUnion> {
         let mut selected = self.selected(selector)?;
         selected.retain(|position| self.contributors[*position].addresses.len() > 0);
         let networks: usize =
@@ -133,7 +133,9 @@ impl Members {
         let together = |one: &usize, next: &usize| {
             networks <= JOINED_MAX || self.contributors[*one].run == self.contributors[*next].run
         };
-        Ok(Arc::new(Addresses(selected.chunk_by(together).map(|positions| self.join(positions)).collect())))
+        Ok(Arc::new(AddressUnion(
+            selected.chunk_by(together).map(|positions| self.join(positions)).collect(),
+        )))
     }
 
     fn join(&self, positions: &[usize]) -> Arc<AddressSet> {

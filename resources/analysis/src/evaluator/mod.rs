@@ -62,7 +62,7 @@ use self::host::Settings;
 use self::interfaces::Interfaces;
 pub(crate) use self::{
     address_classes::AddressClasses,
-    address_set::Addresses,
+    address_set::AddressUnion,
     area::{Area, Dimension},
     cluster_policy::ClusterPolicy,
     conditions::{PlacedRule, interfaces_at_side},
@@ -84,7 +84,8 @@ pub use self::{
     objects::Changes,
     tier_order::{EndpointTiers, ListedTier, TierOrder},
     trace::{
-        Condition, ConnectionEvaluation, EntityCondition, Evaluation, Reason, RuleResult, StageTrace, Step,
+        Condition, ConnectionEvaluation, EntityCondition, Evaluation, Reason, RuleResult, RuleStep,
+        StageTrace,
     },
 };
 

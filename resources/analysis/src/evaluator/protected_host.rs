@@ -8,7 +8,7 @@ use appliance_resources::rule::verdict::Verdict;
 use super::Evaluator;
 use super::endpoint::Endpoint;
 use super::rule::Seen;
-use super::trace::{Decision, Reason};
+use super::trace::{Reason, StageDecision};
 
 /// A packet at the endpoint of a protected host.
 pub(super) struct ProtectedHost<'a> {
@@ -32,7 +32,7 @@ impl<'a> ProtectedHost<'a> {
     }
 
     /// Accepts the requests of guests for DNS and DHCP.
-    pub(super) fn service_for_guests(&self) -> Option<Decision<'static>> {
+    pub(super) fn service_for_guests(&self) -> Option<StageDecision<'static>> {
         let is_service = matches!(self.stage, Stage::Input | Stage::Published)
             && BRIDGE_SERVICES.contains(&(self.seen.protocol, self.seen.destination.port()))
             && self.bridge(self.seen.arriving).is_some();
@@ -40,7 +40,7 @@ impl<'a> ProtectedHost<'a> {
     }
 
     /// Accepts the outgoing packets that no policy can deny.
-    pub(super) fn needed_connection(&self) -> Option<Decision<'static>> {
+    pub(super) fn needed_connection(&self) -> Option<StageDecision<'static>> {
         let Seen { protocol, source, destination, leaving, .. } = self.seen;
         if !self.is_outgoing() {
             None
@@ -57,7 +57,7 @@ impl<'a> ProtectedHost<'a> {
     }
 
     /// Replaces the result for a packet that no rule has decided.
-    pub(super) fn instead_of(&self, reason: Reason<'_>) -> Option<Decision<'static>> {
+    pub(super) fn instead_of(&self, reason: Reason<'_>) -> Option<StageDecision<'static>> {
         match reason {
             Reason::Undecided if self.stage == Stage::ForwardIngress => {
                 Some((Verdict::Deny, self.why_not_forwarded()?))

@@ -8,7 +8,7 @@ use appliance_resources::packet::{Packet, Path};
 use ipnet::IpNet;
 
 use super::address_classes::AddressClasses;
-use super::address_set::{AddressSet, Addresses};
+use super::address_set::{AddressSet, AddressUnion};
 use super::area::{Area, Dimension};
 
 /// The packets of an area that have certain addresses.
@@ -17,7 +17,7 @@ pub(crate) struct Region {
     /// It has all addresses.
     pub(crate) area: Area,
     /// The addresses for each of [`Dimension::ADDRESSES`]. `None` stands for all.
-    pub(crate) ends: [Option<Addresses>; 2],
+    pub(crate) ends: [Option<AddressUnion>; 2],
 }
 
 /// Chooses the value of a field from its first and its last range.
@@ -36,7 +36,7 @@ impl Region {
     }
 
     /// Replaces the addresses of one end, if there are some.
-    pub(crate) fn with_addresses(mut self, end: Dimension, addresses: Option<&Addresses>) -> Region {
+    pub(crate) fn with_addresses(mut self, end: Dimension, addresses: Option<&AddressUnion>) -> Region {
         if let Some(addresses) = addresses {
             self.ends[usize::from(end == Dimension::Destination)] = Some(addresses.clone());
         }

@@ -9,7 +9,7 @@ use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{Action, ResourceKey, TierAction};
 use serde::{Deserialize, Serialize};
 
-/// Which [`Step`]s an evaluation records. Unless it records all, it skips the rules whose ports exclude the packet, which is much faster.
+/// Which [`RuleStep`]s an evaluation records. Unless it records all, it skips the rules whose ports exclude the packet, which is much faster.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Steps {
     /// One step for each rule that was compared with the packet.
@@ -50,7 +50,7 @@ pub struct StageTrace<'a> {
     /// The endpoint whose policy applies.
     pub endpoint: Option<&'a ResourceKey>,
     /// The rules that were compared with the packet, in their order. Inside this crate, an evaluation can record fewer.
-    pub steps: Vec<Step<'a>>,
+    pub steps: Vec<RuleStep<'a>>,
     /// Whether the packet can continue.
     pub verdict: Verdict,
     /// What decided.
@@ -59,7 +59,7 @@ pub struct StageTrace<'a> {
 
 /// A rule that was compared with the packet, or a policy without rules for this direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Step<'a> {
+pub struct RuleStep<'a> {
     /// The tier. `None` for the rules of a profile.
     pub tier: Option<&'a str>,
     /// The policy or the profile.
@@ -82,7 +82,7 @@ pub struct RuleResult {
 }
 
 /// What a stage does with a packet, and why.
-pub(super) type Decision<'a> = (Verdict, Reason<'a>);
+pub(super) type StageDecision<'a> = (Verdict, Reason<'a>);
 
 /// Why a stage let a packet continue, or denied it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -18,7 +18,7 @@ use super::host::FailsafeGroup;
 use super::policies::{Profile, Rules};
 use super::protected_host::ProtectedHost;
 use super::rule::Seen;
-use super::trace::{Decision, Reason, RuleResult, Step, Steps};
+use super::trace::{Reason, RuleResult, RuleStep, StageDecision, Steps};
 
 #[cfg(test)]
 thread_local! {
@@ -29,7 +29,7 @@ thread_local! {
 /// A packet at an endpoint.
 pub(super) struct Visit<'a, 'p> {
     /// The steps that were recorded so far.
-    pub(super) steps: Vec<Step<'a>>,
+    pub(super) steps: Vec<RuleStep<'a>>,
     /// Which steps to record.
     wanted: Steps,
     evaluator: &'a Evaluator,
@@ -55,7 +55,7 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
         Visit { steps: Vec::new(), wanted, evaluator, endpoint, stage, info, packet, seen, is_limited: false }
     }
 
-    pub(super) fn decide(&mut self) -> Decision<'a> {
+    pub(super) fn decide(&mut self) -> StageDecision<'a> {
         let undecided = (Verdict::Allow, Reason::Undecided);
         if self.info.end == AtTheEnd::NextStage && !self.endpoint.has_policy(self.stage) {
             return undecided;
@@ -98,7 +98,7 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
     }
 
     /// Checks that no policy can change: the source address of a workload, and tunnels.
-    fn workload_checks(&self) -> Option<Decision<'a>> {
+    fn workload_checks(&self) -> Option<StageDecision<'a>> {
         if self.info.endpoint != EndpointKind::Workload || self.info.is_ingress() {
             return None;
         }
@@ -114,7 +114,7 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
     }
 
     /// Untracked policy comes before connection tracking. All others apply only to the first packet of a connection.
-    fn connection(&self) -> Option<Decision<'a>> {
+    fn connection(&self) -> Option<StageDecision<'a>> {
         match self.packet.connection {
             _ if self.info.policies == PolicyClass::Untracked => None,
             ConnectionState::Established => Some((Verdict::Allow, Reason::Established)),
@@ -133,7 +133,7 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
     }
 
     /// Packets that no policy can deny at a HostEndpoint.
-    fn always_open(&mut self) -> Option<Decision<'a>> {
+    fn always_open(&mut self) -> Option<StageDecision<'a>> {
         if self.info.failsafes == Failsafes::None {
             return None;
         }
@@ -164,7 +164,7 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
     }
 
     /// The first matching rule with a limit applies to the failsafe ports of this host, wherever it stands.
-    fn failsafe_limit(&mut self) -> Option<Decision<'a>> {
+    fn failsafe_limit(&mut self) -> Option<StageDecision<'a>> {
         let applies = matches!(self.stage, Stage::Input | Stage::Published)
             && !self.endpoint.closed.contains_key(&self.stage);
         let (policy, index, rule) =
@@ -176,7 +176,7 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
                     .map(|(index, rule)| (&rules.key, index, rule))
             })?;
         let result = RuleResult { index, action: rule.action, options: rule.options, mismatch: None };
-        self.record(Step { tier: None, policy, rule: Some(result) });
+        self.record(RuleStep { tier: None, policy, rule: Some(result) });
         self.is_over_limit().then_some((Verdict::Deny, Reason::OverLimit))
     }
 
@@ -212,7 +212,7 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
     }
 
     /// `None` if no tier decides.
-    fn tiers(&mut self) -> Option<Decision<'a>> {
+    fn tiers(&mut self) -> Option<StageDecision<'a>> {
         let port = (self.wanted != Steps::Recorded).then_some(self.seen.destination.port());
         for tier in self.endpoint.tiers.get(&self.stage).into_iter().flatten() {
             let matched = tier.policies_for(port).find_map(|policy| self.rules(Some(&tier.name), policy));
@@ -230,7 +230,7 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
         None
     }
 
-    fn profiles(&mut self) -> Decision<'a> {
+    fn profiles(&mut self) -> StageDecision<'a> {
         for profile in &self.endpoint.profiles {
             let rules = match profile {
                 Profile::Found(rules) => rules,
@@ -249,7 +249,7 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
     fn rules(&mut self, tier: Option<&'a str>, rules: &'a Rules) -> Option<Action> {
         let (policy, list) = (&rules.key, rules.of(self.info.direction()));
         if list.is_empty() {
-            self.record(Step { tier, policy, rule: None });
+            self.record(RuleStep { tier, policy, rule: None });
         }
         for (index, rule) in list.iter().enumerate() {
             if self.wanted != Steps::Recorded && rule.excludes_port(self.seen.destination.port()) {
@@ -259,7 +259,7 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
             #[cfg(test)]
             COMPARED_RULES.set(COMPARED_RULES.get() + 1);
             let (action, mismatch) = (rule.action, rule.mismatch(&self.seen));
-            self.record(Step {
+            self.record(RuleStep {
                 tier,
                 policy,
                 rule: Some(RuleResult { index, action, options: rule.options, mismatch }),
@@ -275,7 +275,7 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
         None
     }
 
-    fn record(&mut self, step: Step<'a>) {
+    fn record(&mut self, step: RuleStep<'a>) {
         let is_wanted = match self.wanted {
             Steps::Recorded => true,
             Steps::OnlyMatches => step.rule.is_some_and(|rule| rule.mismatch.is_none()),

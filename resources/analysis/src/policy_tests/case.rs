@@ -9,7 +9,7 @@ use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{OnFailure, PolicyTestCase, PolicyTestEnd};
 
 use super::ends::{End, Ends, Side, version};
-use super::outcome::{Failure, Outcome};
+use super::outcome::{CaseOutcome, Failure};
 use crate::tracer::{Assumptions, AtAddress, Comparison, Doubt, Peer, PreparedPolicy, Question};
 
 /// Maximum number of connections in a case. Each takes some microseconds.
@@ -72,10 +72,10 @@ impl<'a> Case<'a> {
     }
 
     /// Tries all connections.
-    pub(super) fn run(&self) -> Outcome {
+    pub(super) fn run(&self) -> CaseOutcome {
         match self.connections().find(|connection| !self.is_as_expected(*connection)) {
             Some(connection) => self.failure(connection),
-            None => self.problem().unwrap_or(Outcome::Passed),
+            None => self.problem().unwrap_or(CaseOutcome::Passed),
         }
     }
 
@@ -92,7 +92,7 @@ impl<'a> Case<'a> {
         &self,
         before: &Case<'_>,
         comparison: &Comparison<'_>,
-    ) -> Option<(Outcome, OnFailure)> {
+    ) -> Option<(CaseOutcome, OnFailure)> {
         let mut new_failure = None;
         for connection in self.changed_since(before, comparison) {
             if self.is_as_expected(connection) {
@@ -107,8 +107,8 @@ impl<'a> Case<'a> {
         let new_problem = || self.problem().filter(|problem| before.problem().as_ref() != Some(problem));
         match new_failure.map(|connection| self.failure(connection)).or_else(new_problem) {
             None => self.opened_since(before).map(|connection| (self.failure(connection), OnFailure::Warn)),
-            Some(empty @ Outcome::Empty(_)) => Some((empty, OnFailure::Warn)),
-            Some(outcome) if matches!(before.run(), Outcome::Passed | Outcome::Empty(_)) => {
+            Some(empty @ CaseOutcome::Empty(_)) => Some((empty, OnFailure::Warn)),
+            Some(outcome) if matches!(before.run(), CaseOutcome::Passed | CaseOutcome::Empty(_)) => {
                 Some((outcome, OnFailure::Refuse))
             }
             Some(outcome) => Some((outcome, OnFailure::Warn)),
@@ -234,29 +234,29 @@ impl<'a> Case<'a> {
     }
 
     /// Why the case cannot pass, whatever the verdicts are.
-    fn problem(&self) -> Option<Outcome> {
+    fn problem(&self) -> Option<CaseOutcome> {
         for (field, spec, end) in
             [("from", &self.spec.from, &self.clients), ("to", &self.spec.to, &self.servers)]
         {
             if let Some(endpoint) = &end.unknown {
-                return Some(Outcome::Unknown(format!(
+                return Some(CaseOutcome::Unknown(format!(
                     "{field}: the addresses of {endpoint} are not known; set expectedIPs"
                 )));
             }
             if let Some(endpoint) = &end.unreported {
-                return Some(Outcome::Empty(format!(
+                return Some(CaseOutcome::Empty(format!(
                     "{field}: {endpoint} is not tested, because its host has reported no address"
                 )));
             }
             if end.addresses.is_empty() {
-                return Some(Outcome::Empty(format!("{field}: {}", nothing_matches(spec))));
+                return Some(CaseOutcome::Empty(format!("{field}: {}", nothing_matches(spec))));
             }
         }
         if self.is_too_large() {
             let reason = format!(
                 "there are more than {CASE_CONNECTIONS_MAX} connections to try; choose fewer clients or servers"
             );
-            return Some(Outcome::Unknown(reason));
+            return Some(CaseOutcome::Unknown(reason));
         }
         let reason = "no client has an address of the same IP version as a server on another host";
         self.connections()
@@ -264,7 +264,7 @@ impl<'a> Case<'a> {
             .is_none()
             .then(|| reason.to_owned())
             .or_else(|| self.untested_version())
-            .map(Outcome::Empty)
+            .map(CaseOutcome::Empty)
     }
 
     /// A case that denies `::/0` must not pass for an endpoint with only an IPv4 address: its interface can have IPv6, too.
@@ -284,12 +284,14 @@ impl<'a> Case<'a> {
         })
     }
 
-    fn failure(&self, connection: Connection) -> Outcome {
+    fn failure(&self, connection: Connection) -> CaseOutcome {
         let Connection { client, server, message } = connection;
         let (from, to) = (message.client(client), message.server(server));
         match self.policy.answer(&self.question(connection)) {
-            Ok(answer) => Outcome::Failed(Box::new(Failure { from, to, expected: self.spec.expect, answer })),
-            Err(error) => Outcome::Unknown(format!("{from} -> {to}: {}", error.reason)),
+            Ok(answer) => {
+                CaseOutcome::Failed(Box::new(Failure { from, to, expected: self.spec.expect, answer }))
+            }
+            Err(error) => CaseOutcome::Unknown(format!("{from} -> {to}: {}", error.reason)),
         }
     }
 }

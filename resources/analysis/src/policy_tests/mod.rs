@@ -25,7 +25,7 @@ use appliance_resources::{AnyResource, Kind, Message, OnFailure, PolicyTest, Pol
 use self::boundaries::Boundaries;
 use self::case::Case;
 use self::ends::{Ends, Side};
-use self::outcome::Outcome;
+use self::outcome::CaseOutcome;
 use crate::tracer::{Comparison, Doubt, DoubtKind, PreparedPolicy};
 
 /// Upper limit for the connections in all cases of a cluster. To try them takes about half a minute.
@@ -182,7 +182,7 @@ impl<'a> Check<'a> {
                 false => Some((case.run(), OnFailure::Warn)),
             };
             match found {
-                None | Some((Outcome::Passed, _)) => {}
+                None | Some((CaseOutcome::Passed, _)) => {}
                 Some((outcome, OnFailure::Refuse)) => reports.push(CaseReport::new(test, index, &outcome)),
                 Some((outcome, on_failure)) => {
                     reports.push(CaseReport { on_failure, ..CaseReport::new(test, index, &outcome) })

@@ -28,7 +28,7 @@ pub struct CaseReport {
 
 /// The result of a case.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Outcome {
+pub(super) enum CaseOutcome {
     /// All connections have the expected verdict.
     Passed,
     /// At least one connection has another verdict, or no single one.
@@ -53,12 +53,12 @@ pub(super) struct Failure {
 }
 
 impl CaseReport {
-    pub(super) fn new(test: &PolicyTest, index: usize, outcome: &Outcome) -> CaseReport {
+    pub(super) fn new(test: &PolicyTest, index: usize, outcome: &CaseOutcome) -> CaseReport {
         CaseReport {
             test: test.metadata.name.clone(),
             case: index + 1,
             on_failure: test.spec.on_failure,
-            passed: *outcome == Outcome::Passed,
+            passed: *outcome == CaseOutcome::Passed,
             message: outcome.to_string(),
             trace: outcome.trace(),
         }
@@ -75,24 +75,24 @@ impl CaseReport {
     }
 }
 
-impl Outcome {
+impl CaseOutcome {
     fn trace(&self) -> Vec<String> {
         match self {
-            Outcome::Failed(failure) if failure.answer.halves.is_empty() => {
+            CaseOutcome::Failed(failure) if failure.answer.halves.is_empty() => {
                 failure.answer.notes.first().cloned().into_iter().collect()
             }
-            Outcome::Failed(failure) => failure.answer.halves.iter().map(describe_half).collect(),
+            CaseOutcome::Failed(failure) => failure.answer.halves.iter().map(describe_half).collect(),
             _ => Vec::new(),
         }
     }
 }
 
-impl fmt::Display for Outcome {
+impl fmt::Display for CaseOutcome {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Failure { from, to, expected, answer } = match self {
-            Outcome::Passed => return formatter.write_str("passed"),
-            Outcome::Unknown(reason) | Outcome::Empty(reason) => return formatter.write_str(reason),
-            Outcome::Failed(failure) => &**failure,
+            CaseOutcome::Passed => return formatter.write_str("passed"),
+            CaseOutcome::Unknown(reason) | CaseOutcome::Empty(reason) => return formatter.write_str(reason),
+            CaseOutcome::Failed(failure) => &**failure,
         };
         write!(formatter, "{from} -> {to}: expected {expected:?}, ")?;
         match answer.verdict {

@@ -252,7 +252,7 @@ pub(crate) fn steps(trace: &StageTrace<'_>, each_rule: bool) -> Vec<Step> {
 }
 
 /// One step for a policy, and one for each matching rule with the action `Log`. With `each_rule`, one for each rule.
-fn policy(rules: &[evaluator::Step<'_>], direction: PolicyType, each_rule: bool) -> Vec<Step> {
+fn policy(rules: &[evaluator::RuleStep<'_>], direction: PolicyType, each_rule: bool) -> Vec<Step> {
     let Some(first) = rules.first() else { return Vec::new() };
     let step = Step {
         tier: first.tier.map(str::to_owned),

@@ -57,7 +57,7 @@ pub use self::{
     answer::{Answer, Choice, DecidedBy, Half, NoteKind, Remark, Step},
     delivery::Delivery,
     doubts::PortRules,
-    places::Places,
+    places::LiveTraceScope,
     question::{Assumptions, NamesAt, Peer, Question, QuestionError},
     topology::Member,
     ways::PacketAt,

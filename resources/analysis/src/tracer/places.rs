@@ -10,7 +10,7 @@ use super::{Peer, PreparedPolicy, Question, QuestionError};
 
 /// The hosts and the addresses for a live trace.
 #[derive(Debug, Default)]
-pub struct Places {
+pub struct LiveTraceScope {
     /// The hosts of both ends, and the one that forwards the packets.
     pub nodes: BTreeSet<String>,
     /// Clients and servers. A client with port 0 can have any port.
@@ -19,13 +19,14 @@ pub struct Places {
 
 impl PreparedPolicy {
     /// The hosts and addresses of a question: at least one of each.
-    pub fn places(&self, question: &Question) -> Result<Places, QuestionError> {
+    pub fn places(&self, question: &Question) -> Result<LiveTraceScope, QuestionError> {
         self.check_names(question, &[])?;
         let message = question.message;
         let client_port = if message.source_port == CLIENT_PORT { 0 } else { message.source_port };
         let clients = self.ends("from", &question.from, question)?;
         let translated = question.translated_to.map(|to| (Peer::Address(to.ip()), to.port()));
-        let mut places = Places { nodes: question.via.iter().cloned().collect(), ..Places::default() };
+        let mut places =
+            LiveTraceScope { nodes: question.via.iter().cloned().collect(), ..LiveTraceScope::default() };
         for (peer, port) in [(question.to.clone(), message.port)].into_iter().chain(translated) {
             let port = if message.port == 0 { 0 } else { port };
             for server in self.ends("to", &peer, question)? {

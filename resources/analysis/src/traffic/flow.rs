@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use crate::evaluator::Evaluation;
 use crate::remedy::Remedy;
 use crate::tracer::steps;
-use crate::words::Cause;
+use crate::words::VerdictCause;
 
 /// What the connections of one flow have in common. The port of the client is left out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -341,14 +341,14 @@ impl Decision {
     }
 
     /// The same for its wording, without what only the policy knows.
-    pub fn cause(&self) -> Cause<'_> {
-        Cause {
+    pub fn cause(&self) -> VerdictCause<'_> {
+        VerdictCause {
             is_allowed: self.verdict == Outcome::Allow,
             tier: self.tier.as_deref(),
             policy: self.policy.as_ref(),
             rule: self.rule,
             check: self.check.as_ref(),
-            ..Cause::default()
+            ..VerdictCause::default()
         }
     }
 

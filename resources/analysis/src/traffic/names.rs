@@ -20,7 +20,7 @@ use ipnet::IpNet;
 use super::flow::{Description, Direction, Flow};
 use crate::evaluator::AddressSet;
 use crate::tracer::{DecidedBy, Half, PreparedPolicy};
-use crate::words::{self, Cause};
+use crate::words::{self, VerdictCause};
 
 /// The objects that have addresses.
 pub struct Names<'a> {
@@ -117,7 +117,7 @@ impl<'a> Names<'a> {
         let title = self.deciding_policy(flow).and_then(words::title);
         let is_ssh = flow.direction == Direction::Incoming
             && self.is_ssh(&flow.host, flow.key.protocol, flow.key.port);
-        Cause { command: title.as_deref(), is_ssh, ..flow.decision.cause() }.text()
+        VerdictCause { command: title.as_deref(), is_ssh, ..flow.decision.cause() }.text()
     }
 
     /// Adds the words for its cause to one part of a trace.
@@ -129,7 +129,7 @@ impl<'a> Names<'a> {
             return;
         };
 
-        let cause = Cause {
+        let cause = VerdictCause {
             is_allowed: half.verdict == Verdict::Allow,
             tier: step.tier.as_deref(),
             policy: step.policy.as_ref(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use appliance_agent::questions::trace_session;
 use appliance_analysis::diagnosis::{Diagnosis, Inquiry};
-use appliance_analysis::tracer::{Places, Question, Remark};
+use appliance_analysis::tracer::{LiveTraceScope, Question, Remark};
 use appliance_cluster::access::role::Role;
 use appliance_cluster::records::feature_level::{self, REPLICAS};
 use appliance_protocol::queries::trace::{Host, LiveTraceStatus};
@@ -48,7 +48,7 @@ pub(super) async fn trace(
     names::resolve(api, &stored.policy, &mut question).await?;
     let places = stored.policy.places(&question);
     drop(stored);
-    let Places { nodes, pairs } = places.map_err(Status::from)?;
+    let LiveTraceScope { nodes, pairs } = places.map_err(Status::from)?;
     if pairs.len() > FLOWS_MAX {
         let message = format!(
             "the ends have {} pairs of addresses, the limit is {FLOWS_MAX}; write addresses",

@@ -17,7 +17,7 @@ use appliance_resources::{
     Action, EntityRule, Icmp, Labels, Port, Protocol, ProtocolName, ResourceKey, Selector, parse_net,
 };
 
-use super::address_set::{AddressSet, Addresses, PortSet};
+use super::address_set::{AddressSet, AddressUnion, PortSet};
 use super::members::Members;
 use super::selectors::{Peers, peers};
 use super::trace::{Condition, EntityCondition};
@@ -93,10 +93,10 @@ pub(crate) struct Rule {
 /// The prepared conditions for the source or the destination.
 #[derive(PartialEq)]
 struct Entity {
-    nets: Option<Addresses>,
-    not_nets: Option<Addresses>,
-    selected: Option<Arc<Addresses>>,
-    not_selected: Option<Arc<Addresses>>,
+    nets: Option<AddressUnion>,
+    not_nets: Option<AddressUnion>,
+    selected: Option<Arc<AddressUnion>>,
+    not_selected: Option<Arc<AddressUnion>>,
     /// The selectors of those two sets. `None` if there is neither.
     selectors: Option<Box<Peers>>,
     ports: Option<Ports>,
@@ -154,7 +154,7 @@ impl Rule {
     }
 
     /// Whether the rule depends on other objects only through address sets that pass this test.
-    pub(super) fn uses_only(&self, is_unchanged: impl Fn(&Arc<Addresses>) -> bool) -> bool {
+    pub(super) fn uses_only(&self, is_unchanged: impl Fn(&Arc<AddressUnion>) -> bool) -> bool {
         [&self.source, &self.destination].into_iter().all(|entity| {
             let Entity {
                 nets: _,
@@ -288,7 +288,7 @@ impl Rule {
     }
 
     /// For the source and for the destination: the members of `selector` and of `notSelector`.
-    pub(crate) fn selected_sets(&self) -> [[Option<&Addresses>; 2]; 2] {
+    pub(crate) fn selected_sets(&self) -> [[Option<&AddressUnion>; 2]; 2] {
         [&self.source, &self.destination].map(|end| [end.selected.as_deref(), end.not_selected.as_deref()])
     }
 
@@ -354,7 +354,7 @@ impl Entity {
             domains,
         } = self;
         let address = peer.ip();
-        let within = |set: &Addresses| set.contains(address);
+        let within = |set: &AddressUnion| set.contains(address);
         let has_port = |ports: &Ports| ports.contain(protocol, peer);
         let has_host = |of_end: fn(&Peers) -> &Option<Selector>| {
             hosts
@@ -437,6 +437,6 @@ fn span(ports: &[Port]) -> (u16, u16) {
     spans.reduce(|one, other| (one.0.min(other.0), one.1.max(other.1))).unwrap_or(all)
 }
 
-fn ranges(nets: &[String]) -> Option<Addresses> {
+fn ranges(nets: &[String]) -> Option<AddressUnion> {
     (!nets.is_empty()).then(|| AddressSet::parse(nets).into())
 }
