@@ -13,14 +13,11 @@ use sha2::{Digest, Sha256};
 
 use crate::access::token::hex;
 use crate::data_dir::files::{self, FileError, cannot};
-use crate::data_dir::layout;
+use crate::data_dir::{layout, released};
 use crate::records::MemberId;
 
 /// The file format that this version writes.
 const FORMAT: u64 = 2;
-
-/// The format of versions that had clusters of one member only. It has the member id as the number `nodeId`.
-const FORMAT_1: u64 = 1;
 
 /// The field with the checksum of all other fields. Older versions did not write it.
 const CHECKSUM: &str = "sum";
@@ -164,7 +161,9 @@ pub fn load(data_dir: &Path) -> Result<Option<NodeIdentity>, IdentityError> {
     let fields = files::read_json::<Value>(&path).map_err(IdentityError::Unreadable)?;
     let Some(mut fields) = fields else { return Ok(None) };
     // The format comes first, because a newer format may have fields that this version does not know.
-    if let Some(found) = fields["format"].as_u64().filter(|format| ![FORMAT_1, FORMAT].contains(format)) {
+    if let Some(found) =
+        fields["format"].as_u64().filter(|format| ![released::FORMAT_1, FORMAT].contains(format))
+    {
         return Err(IdentityError::Format { path, found });
     }
     let identity = verify_checksum(&mut fields).and_then(|()| parse(fields));
@@ -181,11 +180,10 @@ fn verify_checksum(fields: &mut Value) -> Result<(), String> {
 }
 
 fn parse(mut fields: Value) -> Result<NodeIdentity, String> {
-    if fields["format"] == FORMAT_1
+    if fields["format"] == released::FORMAT_1
         && let Some(fields) = fields.as_object_mut()
     {
-        let id = fields.remove("nodeId").and_then(|id| id.as_u64()).unwrap_or_default();
-        fields.insert("memberId".to_owned(), json!(MemberId(id)));
+        released::convert_member_id(fields);
         fields.insert("format".to_owned(), json!(FORMAT));
     }
     let identity: NodeIdentity = serde_json::from_value(fields).map_err(|error| error.to_string())?;

@@ -8,14 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use appliance_consensus::{ChangeError, LeaderTask, MemberChange, Pace};
-use appliance_resources::{Kind, ResourceKey};
-use appliance_storage::{Author, Key, Op};
+use appliance_storage::Author;
 
 use crate::members::cluster_handle::ClusterHandle;
 use crate::members::member_list::MemberList;
 use crate::members::membership::{self, MemberRef};
-use crate::members::raise_feature_level;
-use crate::records::feature_level::{self, REPLICAS};
+use crate::members::{raise_feature_level, released};
 use crate::records::record_store::RecordStoreError;
 use crate::records::{self, MemberId, MemberRecord, TokenRecord, author, proposal, retired_tokens};
 
@@ -31,9 +29,6 @@ const TOKEN_KEPT: time::Duration = time::Duration::DAY;
 
 /// Upper limit for the tokens that one transaction retires or deletes.
 const TOKENS_DELETED_MAX: usize = 64;
-
-/// Upper limit for the reports that one transaction deletes.
-const REPORTS_DELETED_MAX: usize = 256;
 
 /// The alarm about members that cannot be removed from Raft.
 const ALARM: &str = "removal";
@@ -61,7 +56,7 @@ impl LeaderTask for Cleanup<'_> {
         if let Err(error) = finish_removals(self.cluster, &mut self.members, waiting).await {
             tracing::debug!("cannot look for interrupted removals: {error}");
         }
-        if let Err(error) = delete_stored_reports(self.cluster).await {
+        if let Err(error) = released::delete_stored_reports(self.cluster).await {
             tracing::debug!("cannot delete the reports of older versions: {error}");
         }
         if let Err(error) = retire_expired_tokens(self.cluster).await {
@@ -136,22 +131,6 @@ async fn remove_from_raft(cluster: &ClusterHandle, author: &Author, id: MemberId
     Ok(())
 }
 
-/// Older versions wrote the reports of the nodes to the store. [`crate::status::node_reports`] has them now.
-async fn delete_stored_reports(cluster: &ClusterHandle) -> Result<(), RecordStoreError> {
-    let reader = cluster.records.reader();
-    if feature_level::of_cluster(reader)? < REPLICAS {
-        return Ok(());
-    }
-    let (_, reports) = reader.list(&Key::from(ResourceKey::global(Kind::NodeReport, "").path()))?;
-    let then: Vec<Op> =
-        reports.into_iter().take(REPORTS_DELETED_MAX).map(|report| Op::Delete { key: report.key }).collect();
-    if !then.is_empty() {
-        let author = author::node(&cluster.node_name, "reports of older versions");
-        cluster.records.txn(author, Vec::new(), then).await?;
-    }
-    Ok(())
-}
-
 /// Does not delete credentials: with a clock that stays wrong, this task would delete those of running programs. They are deleted
 /// when an operator creates a new one.
 async fn retire_expired_tokens(cluster: &ClusterHandle) -> Result<(), RecordStoreError> {
@@ -178,6 +157,7 @@ async fn retire_expired_tokens(cluster: &ClusterHandle) -> Result<(), RecordStor
 
 #[cfg(test)]
 mod tests {
+    use appliance_storage::Op;
     use time::OffsetDateTime;
 
     use super::*;

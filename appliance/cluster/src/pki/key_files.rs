@@ -21,9 +21,6 @@ use crate::pki::certificate::split_bundle;
 use crate::pki::node_keys::NodeKeys;
 use crate::pki::seal::{SealError, SealKey};
 
-/// Files of older versions. The unencrypted private key of the CA is removed first.
-const OLD_FILES: [&str; 3] = ["ca.key", "server.key", "server.crt"];
-
 /// Why the files cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyFilesError {
@@ -100,22 +97,8 @@ impl KeyFiles {
         Ok(files::remove(&self.path("seal.key")).map(drop)?)
     }
 
-    /// The CA that an older version stored in unencrypted files.
-    pub(crate) fn old_authority(&self) -> Result<Option<Pem>, KeyFilesError> {
-        Ok(self.pair("ca")?)
-    }
-
-    /// Removes the files of older versions. Returns whether there were any.
-    pub(crate) fn remove_old_files(&self) -> Result<bool, KeyFilesError> {
-        let mut removed = false;
-        for name in OLD_FILES {
-            removed |= files::remove(&self.path(name))?;
-        }
-        Ok(removed)
-    }
-
     /// A certificate and its private key; `None` if either is missing.
-    fn pair(&self, name: &str) -> Result<Option<Pem>, FileError> {
+    pub(super) fn pair(&self, name: &str) -> Result<Option<Pem>, FileError> {
         let both = (self.read(&format!("{name}.crt"))?, self.read(&format!("{name}.key"))?);
         let (Some(certificate), Some(key)) = both else { return Ok(None) };
         Ok(Some(Pem { certificate, key }))

@@ -27,12 +27,11 @@ use crate::data_dir::files::{self, FileError};
 use crate::data_dir::layout;
 use crate::pki::authority::{Authority, IssueError};
 use crate::pki::ca_record::{self, Authorities, CaError};
-use crate::pki::certificate::Certificate;
 use crate::pki::key_files::{KeyFiles, KeyFilesError};
 use crate::pki::node_keys::{NodeKeys, NodeSubject, Rights};
-use crate::pki::renewal;
 use crate::pki::seal::{SealError, SealKey};
 use crate::pki::tls::{self, TlsError};
+use crate::pki::{released, renewal};
 use crate::records::record_store::{self, RecordStore, RecordStoreError, TxnResult, Versioned};
 use crate::records::{self, CaRecord};
 use crate::retry::Retry;
@@ -166,7 +165,7 @@ impl Keyring {
         if !keyring.has_new_authority() {
             keyring.save()?;
             if let Some(record) = record {
-                keyring.remove_old_authority(&record.value)?;
+                released::remove_authority(&keyring.files, &record.value)?;
             }
         }
         Ok(keyring)
@@ -308,7 +307,7 @@ impl Keyring {
         *self.new_authority.lock().unwrap_or_else(PoisonError::into_inner) = None;
         self.renew(record, OffsetDateTime::now_utc())?;
         self.save()?;
-        self.remove_old_authority(&record.value)
+        Ok(released::remove_authority(&self.files, &record.value)?)
     }
 
     /// Renews the keys if the record or the time requires it: first on disk, then for new connections. Blocks on the
@@ -363,33 +362,11 @@ impl Keyring {
         }
         Ok(files::write(&self.kubeconfig, text.as_bytes())?)
     }
-
-    /// Removes the unencrypted private key of an older version, because the store has it now. Does not remove the key
-    /// of another CA.
-    fn remove_old_authority(&self, record: &CaRecord) -> Result<(), KeyringError> {
-        let Some(old) = self.files.old_authority()? else {
-            self.files.remove_old_files()?;
-            return Ok(());
-        };
-        let key = rcgen::KeyPair::from_pem(&old.key).ok().map(|key| key.public_key_raw().to_vec());
-        let is_ours = |pem: &String| {
-            Certificate::from_pem(pem).is_ok_and(|read| Some(&read.public_key) == key.as_ref())
-        };
-        if !ca_record::bundle(record).iter().any(is_ours) {
-            tracing::warn!(
-                "{} contains the unencrypted private key of another CA, which this node does not use; remove the file",
-                self.files.path("ca.key").display()
-            );
-        } else if self.files.remove_old_files()? {
-            tracing::info!("removed the unencrypted private key of the CA; the store contains it encrypted");
-        }
-        Ok(())
-    }
 }
 
-/// The CA of an older version: `ca.crt` and `ca.key`. This version has only `ca.crt`.
+/// The CA that an older release has left in files, if there is one.
 fn load_old_authority(files: &KeyFiles) -> Result<Option<Authority>, KeyringError> {
-    let authority = files.old_authority()?.map(Authority::from_pem).transpose();
+    let authority = released::read_authority(files)?.map(Authority::from_pem).transpose();
     authority.map_err(|reason| KeyringError::OldAuthority { path: files.path("ca.crt"), reason })
 }
 
