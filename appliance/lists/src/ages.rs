@@ -1,4 +1,4 @@
-//! How old each list is, for `status`.
+//! Collects, for `status`, when each address list has last changed, and how its last download has ended.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use serde::Deserialize;
 
 use crate::state::Followed;
 
-/// A part of a list without its networks.
+/// One of the GlobalNetworkSets that store a list. Its networks are not decoded.
 #[derive(Deserialize)]
 struct Part {
     metadata: ObjectMeta,
@@ -28,6 +28,7 @@ pub fn all(registry: &Registry) -> Result<Vec<ListAge>, ApiError> {
         let changed = time.filter(|time| *time >= EARLIEST.into()).map(|time| time.to_string());
         ages.insert(name.clone(), ListAge { name, changed, ..ListAge::default() });
     }
+
     for list in Followed::all(registry.reader())? {
         let last = list.last();
         let age = ages.entry(list.name.clone()).or_default();
@@ -38,11 +39,14 @@ pub fn all(registry: &Registry) -> Result<Vec<ListAge>, ApiError> {
         age.problem = last.problem;
         age.left_out = last.left_out;
     }
+
     Ok(ages.into_values().collect())
 }
 
+/// The newest revision among the parts of each list, by the name of the list.
 fn last_changes(registry: &Registry) -> Result<BTreeMap<String, Revision>, ApiError> {
     let prefix = Key::from(ResourceKey::global(Kind::GlobalNetworkSet, PART_PREFIX).path());
+
     let mut changes = BTreeMap::new();
     for key in registry.reader().keys_after(&prefix, Revision::ZERO) {
         let Some(record) = registry.reader().get(&key)? else { continue };

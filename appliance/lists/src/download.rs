@@ -1,4 +1,5 @@
-//! Downloads one file over HTTPS, completely or not at all. The caller limits the time.
+//! Downloads one file of an address list over HTTPS, completely or not at all. It follows redirects, and uses the proxy that the
+//! environment names. The caller limits the total time.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -44,16 +45,16 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The next address of a server is tried after this time, so that a host with broken IPv6 still connects.
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 
-/// Why there is no new content.
+/// Why a download has not updated the list. The variant decides which member tries again, and when.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DownloadError {
-    /// Another member may succeed.
+    /// This member cannot reach the server. Another member may succeed.
     #[error("{0}")]
     Unreachable(String),
-    /// Each member would get the same result.
+    /// The URL, the response or the file is not usable. Each member would get the same result.
     #[error("{0}")]
     Refused(String),
-    /// A server or a proxy has declined the request, and must not get the next one soon. It can name the pause.
+    /// A server or a proxy has declined the request, and must not get the next one soon. The duration is the least pause, if there is one.
     #[error("{0}")]
     Declined(String, Option<Duration>),
     /// The files were read, but their content is not stored.
@@ -66,7 +67,8 @@ impl DownloadError {
         if let DownloadError::NotStored(why) = self { why.clone() } else { self.to_string().into() }
     }
 
-    fn of_url(mut self, url: &str) -> DownloadError {
+    /// Puts the URL before the text of the error.
+    fn with_url(mut self, url: &str) -> DownloadError {
         if let Unreachable(why) | Refused(why) | Declined(why, _) = &mut self {
             *why = format!("{}: {why}", without_query(url));
         }
@@ -74,8 +76,9 @@ impl DownloadError {
     }
 }
 
+/// Returns the content of the file at a URL.
 pub(crate) async fn get(url: &str, tls: &Arc<ClientConfig>) -> Result<Vec<u8>, DownloadError> {
-    follow_redirects(url, tls).await.map_err(|error| error.of_url(url))
+    follow_redirects(url, tls).await.map_err(|error| error.with_url(url))
 }
 
 async fn follow_redirects(url: &str, tls: &Arc<ClientConfig>) -> Result<Vec<u8>, DownloadError> {
@@ -100,6 +103,7 @@ async fn follow_redirects(url: &str, tls: &Arc<ClientConfig>) -> Result<Vec<u8>,
     Err(Refused(format!("more than {REDIRECTS_MAX} redirects")))
 }
 
+/// The error for a response that is neither a success nor a redirect.
 fn failure(response: &Response<Incoming>) -> DownloadError {
     let header = |name| response.headers().get(name)?.to_str().ok();
     let why = format!("the server responds with {}", response.status());
@@ -111,12 +115,12 @@ fn failure(response: &Response<Incoming>) -> DownloadError {
     }
 }
 
-/// A URL for messages. Its query may have a key, and logs leave the cluster.
+/// The form of a URL that messages show. The query can contain an API key, and logs leave the cluster.
 pub(crate) fn without_query(url: &str) -> &str {
     url.split('?').next().unwrap_or(url)
 }
 
-/// One step of a download.
+/// The URL of one request, with the addresses of its server. Each redirect leads to a new target.
 struct Target {
     url: Uri,
     /// A name, or an address without brackets.
@@ -142,18 +146,21 @@ impl Target {
         }
     }
 
-    /// A server on the internet must not make the node send requests into its own network.
+    /// Checks a redirect from this target to `url`, and returns the next target. A redirect from a public to a private address is refused,
+    /// because a server on the internet must not make the node send requests into its own network.
     async fn redirect(self, url: &str) -> Result<Target, String> {
         let mut next = Target::new(url)?;
         if self.addresses.is_empty() && next.host == self.host {
             return Ok(next);
         }
+
         next.resolve().await;
         let private = NetSet::private();
         let is_private = |address: &SocketAddr| private.overlaps(&address.ip().to_canonical().into());
         if !self.addresses.is_empty() && self.addresses.iter().all(is_private) {
             return Ok(next);
         }
+
         // Behind a proxy, often only the proxy can resolve public names.
         let has_proxy = Proxy::of_environment(&next.host)?.is_some();
         if next.addresses.is_empty() && (!has_proxy || is_private_name(&next.host)) {
@@ -174,6 +181,7 @@ impl Target {
                 CONNECT_TIMEOUT.as_secs()
             )));
         };
+
         let query = self.url.query().map(|query| format!("?{query}")).unwrap_or_default();
         let request = Request::get(format!("{}{query}", self.url.path()))
             .header(HOST, self.url.authority().map_or("", Authority::as_str))
@@ -184,6 +192,7 @@ impl Target {
         sender?.send_request(request).await.map_err(|error| Unreachable(wording::http(&error)))
     }
 
+    /// Opens a TLS connection to the server, directly or through the proxy.
     async fn open(&self, proxy: Option<&Proxy>, tls: &Arc<ClientConfig>) -> Result<Sender, DownloadError> {
         let name = ServerName::try_from(self.host.clone());
         let name = name.map_err(|_| Refused(format!("{} is no valid name of a server", self.host)))?;
@@ -206,11 +215,13 @@ impl Target {
         appliance_client::handshake(stream).await.map_err(|error| Unreachable(wording::http(&error)))
     }
 
-    /// Uses the addresses that were checked, because a second lookup could give others.
+    /// Connects to the first address that responds. It uses the addresses that `redirect` has checked, because a second lookup could give
+    /// others.
     async fn connect(&self) -> Result<TcpStream, String> {
         if self.addresses.is_empty() {
             return Err(format!("cannot resolve {}", self.host));
         }
+
         let mut attempts = Vec::new();
         for (position, address) in (0_u32..).zip(self.addresses.clone()) {
             attempts.push(Box::pin(async move {
@@ -218,6 +229,7 @@ impl Target {
                 TcpStream::connect(address).await
             }));
         }
+
         match select_ok(attempts).await {
             Ok((stream, _)) => Ok(stream),
             Err(error) => Err(format!("cannot connect to {}: {error}", self.host_and_port())),
@@ -232,7 +244,9 @@ impl Target {
 async fn read_body(response: Response<Incoming>) -> Result<Vec<u8>, String> {
     let has_length =
         response.headers().contains_key(CONTENT_LENGTH) || response.headers().contains_key(TRANSFER_ENCODING);
-    let (mut body, mut bytes) = (response.into_body(), Vec::new());
+
+    let mut body = response.into_body();
+    let mut bytes = Vec::new();
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| format!("the download is cut off: {}", wording::http(&error)))?;
         let Some(data) = frame.data_ref() else { continue };
@@ -241,6 +255,7 @@ async fn read_body(response: Response<Incoming>) -> Result<Vec<u8>, String> {
         }
         bytes.extend_from_slice(data);
     }
+
     // The parser notices an incomplete gzip or JSON file, but not an address without its last digit.
     if !has_length && !bytes.starts_with(GZIP) && !matches!(bytes.last(), None | Some(b'\n' | b'}' | b']')) {
         return Err("the download may be cut off: it has no length, and ends within a line".to_owned());

@@ -1,4 +1,5 @@
-//! Keeps the lists that come from a URL up to date.
+//! Keeps the address lists that come from a URL up to date. A ListSource object has the URLs of a list, and the period of its downloads.
+//! The addresses are stored in GlobalNetworkSets, which are called the *parts* of the list.
 //!
 //! ```text
 //!   a command, or the task ─► refresh ─► download ─► the parser of `-f` ─► the write pipeline

@@ -1,4 +1,12 @@
-//! Runs a command whose list comes from URLs: downloads the files, writes the list, and records the result.
+//! Updates an address list from its URLs, for a user's command or for the periodic task.
+//!
+//! An update has three steps:
+//!
+//! - [`Refresh::begin`] downloads and parses the files.
+//! - The caller writes the list to the store.
+//! - [`Refresh::finish`] takes the result of that write.
+//!
+//! The success or the failure is recorded in the store as an `Attempt`, from which all members schedule the next download.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,7 +35,8 @@ use crate::tls;
 /// Time limit for all files of a list. `ctl` waits a minute for the response.
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// One of several files that has fewer entries can lose half of them by chance.
+/// A download is refused if one of its files has lost more than half of its entries. That check skips a file that had fewer entries than
+/// this, because a small file can shrink so much by chance.
 const COMPARED_ENTRIES_MIN: usize = 10;
 
 /// Upper limit for the text of a problem, which becomes an alarm.
@@ -37,18 +46,18 @@ const PROBLEM_CHARS_MAX: usize = 600;
 pub struct Refresh<'a> {
     cluster: &'a ClusterHandle,
     name: String,
-    /// The stored source, unless the command sets one.
+    /// The stored ListSource. `None` if the command brings new URLs.
     followed: Option<Followed>,
-    /// False for a dry run and for a trial.
+    /// Whether the result is recorded in the store. It is not for a dry run and for a trial.
     is_recorded: bool,
-    /// The number of entries by URL.
+    /// The number of entries in each downloaded file, by URL.
     entries: BTreeMap<String, usize>,
     /// The warnings about the files.
     pub warnings: Vec<CommandWarning>,
 }
 
 impl<'a> Refresh<'a> {
-    /// Downloads the content of a list. Certificates must be valid at `now`.
+    /// Downloads the content of a list, from the URLs in the command or else from the stored ones. Certificates must be valid at `now`.
     pub async fn begin(
         cluster: &'a ClusterHandle,
         list: &List,
@@ -82,7 +91,7 @@ impl<'a> Refresh<'a> {
         }
     }
 
-    /// Records the result of the write, and returns it. An error can get more advice.
+    /// Records the result of the caller's write, and returns that result. If the write would lock the client out, the error gets advice.
     pub async fn finish(self, result: Result<Done, ApiError>) -> Result<Done, ApiError> {
         match &result {
             Ok(done) => {
@@ -92,7 +101,9 @@ impl<'a> Refresh<'a> {
                 self.record_success(left_out).await;
             }
             Err(error) if error.is_temporary() => {}
-            // A recorded failure would cause an early retry, which does not know the client's address.
+
+            // This failure is not recorded. A record would cause an early retry by the task, which does not know the client's address, and
+            // so would block it.
             Err(error) if self.followed.is_some() && error.status().cause() == FailureCause::LockOut => {
                 let advice = ". The next automatic download will block it. To prevent that: ";
                 let message = error.status().text().then(advice).ctl("never-block ADDRESS");
@@ -103,6 +114,7 @@ impl<'a> Refresh<'a> {
         result
     }
 
+    /// Downloads and parses all files. `is_accepted` says that the user accepts the content, even if it looks like a mistake.
     async fn download(
         &mut self,
         spec: ListSourceSpec,
@@ -122,35 +134,40 @@ impl<'a> Refresh<'a> {
                     "{name}: the download takes more than {seconds} s"
                 )));
             };
+
             let bytes = bytes?;
             let parsed = spawn_blocking(move || list_file::parse(&bytes, FILE_BYTES_MAX, bad_lines)).await;
             let parsed = parsed.map_err(|error| DownloadError::Refused(error.to_string()))?;
             let file = parsed.map_err(|error| DownloadError::Refused(error.describe(name)))?;
 
-            for (reason, text) in
-                [(WarningReason::Other, file.warning), (WarningReason::LeftOut, file.skipped)]
-            {
-                self.warnings.extend(text.map(|text| CommandWarning::new(reason, format!("{name} {text}"))));
-            }
+            let warning = |reason, text| CommandWarning::new(reason, format!("{name} {text}"));
+            self.warnings.extend(file.warning.map(|text| warning(WarningReason::Other, text)));
+            self.warnings.extend(file.skipped.map(|text| warning(WarningReason::LeftOut, text)));
+
             self.entries.insert(url.clone(), file.nets.len());
             nets.extend(file.nets);
             if nets.len() > NETS_MAX {
                 return Err(DownloadError::Refused(format!("the files have more than {NETS_MAX} networks")));
             }
         }
+
         nets.sort_unstable();
         nets.dedup();
-        if !is_accepted && let Some(why) = self.objection() {
+
+        if !is_accepted && let Some(why) = self.why_acceptance_is_needed() {
             return Err(DownloadError::NotStored(why.then(". ").then(how_to_accept(&self.name))));
         }
         Ok(Download { spec, nets })
     }
 
-    /// Compares with the last download. The planner compares with the stored list, in which a large file hides the loss in a small one.
-    fn objection(&self) -> Option<Message> {
-        let (followed, reader) = (self.followed.as_ref()?, self.cluster.records.reader());
+    /// Why a user must accept this download before it is stored: the list was deleted, or one of its files has lost more than half of its
+    /// entries since the last download. `None` if neither is the case.
+    fn why_acceptance_is_needed(&self) -> Option<Message> {
+        let followed = self.followed.as_ref()?;
+        let reader = self.cluster.records.reader();
         let before = followed.last().entries;
-        // An older `ctl` knows no ListSource, so its `unblock --list` deletes only the parts.
+
+        // An older `ctl` knows no ListSource, so its `unblock --list` deletes the addresses and leaves the source.
         if !before.is_empty() && !reader.has_any(&state::parts(&self.name)) {
             let delete = format!("delete listsource {}", quoted(&self.name));
             return Some(
@@ -159,6 +176,9 @@ impl<'a> Refresh<'a> {
                     .then(", and the download would create it again"),
             );
         }
+
+        // The planner compares the whole download with the stored list. That is enough for a single file, but among several, a large file
+        // hides the loss in a small one. After an edit, the numbers of the last download do not describe the stored list.
         if self.entries.len() == 1 || followed.was_edited(reader) {
             return None;
         }
@@ -173,9 +193,12 @@ impl<'a> Refresh<'a> {
         None
     }
 
+    /// Records a success. `left_out` has the warnings about the entries that the list omits.
     async fn record_success(mut self, left_out: Vec<String>) {
+        // A command with new URLs has stored its ListSource only with the write.
         let stored = || Followed::read(self.cluster.records.reader(), &self.name).ok().flatten();
         let Some(followed) = self.followed.take().or_else(stored) else { return };
+
         let attempt = Attempt {
             succeeded: time_of_day(),
             entries: self.entries.clone(),
@@ -185,20 +208,23 @@ impl<'a> Refresh<'a> {
         self.record(&followed, attempt).await;
     }
 
-    /// A command that fails to set URLs leaves no trace.
+    /// Records a failure. A command that fails to set new URLs records nothing, because its ListSource is not stored.
     async fn record_failure(&self, error: &DownloadError) {
         let Some(followed) = &self.followed else { return };
-        let (mut attempt, member) = (followed.last(), self.cluster.member.0);
-        (attempt.declined, attempt.retry_after) = match error {
-            DownloadError::Declined(_, pause) => {
-                (attempt.declined.saturating_add(1), pause.unwrap_or_default().as_secs())
-            }
-            DownloadError::Unreachable(_) | DownloadError::Refused(_) | DownloadError::NotStored(_) => (0, 0),
-        };
+        let member = self.cluster.member.0;
+        let mut attempt = followed.last();
+
+        if let DownloadError::Declined(_, pause) = error {
+            attempt.declined = attempt.declined.saturating_add(1);
+            attempt.retry_after = pause.unwrap_or_default().as_secs();
+        } else {
+            attempt.declined = 0;
+            attempt.retry_after = 0;
+        }
 
         let problem = match error {
             DownloadError::Unreachable(why) => {
-                // The second attempt of a member begins a new round.
+                // The members try one after the other. If this one has failed before, a new round begins with it.
                 if !attempt.unreachable_from.insert(member) {
                     attempt.unreachable_from = [member].into();
                 }
@@ -209,16 +235,19 @@ impl<'a> Refresh<'a> {
                 error.to_string().split_whitespace().collect::<Vec<_>>().join(" ")
             }
         };
+
         attempt.problem = Some(problem.chars().take(PROBLEM_CHARS_MAX).collect());
         attempt.problem_parts =
             if problem.len() <= PROBLEM_CHARS_MAX { error.message() } else { Message::default() };
         self.record(followed, attempt).await;
     }
 
+    /// Stores an attempt, with the next number, this member and the present time.
     async fn record(&self, followed: &Followed, attempt: Attempt) {
         if !self.is_recorded {
             return;
         }
+
         let Attempt { number, other, .. } = followed.last();
         let attempt = Attempt {
             number: number + 1,
@@ -227,6 +256,7 @@ impl<'a> Refresh<'a> {
             other,
             ..attempt
         };
+
         let author = author::node(&self.cluster.node_name, "result of a download");
         if let Err(error) = followed.record(&self.cluster.records, author, &attempt).await {
             tracing::debug!(

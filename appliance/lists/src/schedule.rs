@@ -1,39 +1,46 @@
-//! When a member downloads a list. The member of the last attempt is the first in line, and the Raft group follows. Each waits longer
-//! than the one before it, and the record of an attempt makes all begin again. If a server declines the request, all members wait.
+//! Calculates when a member downloads a list, so that normally only one member does.
+//!
+//! The members form a line: first the one that made the last attempt, then the Raft group. The first in line waits for the period of the
+//! list, and each further one a little longer. With a period of an hour, three members wait 60, 61 and 62 minutes. The record of an attempt
+//! restarts the wait of all, so the second member downloads only if the first has not. If a server declines a request, all members back
+//! off.
 
 use std::time::Duration;
 
 use crate::state::Attempt;
 
-/// The wait for a new source. A command that has downloaded the list itself writes its record in this time.
+/// The wait for a new or changed source. A command that has downloaded the list itself writes its record within this time.
 const SOON: Duration = Duration::from_secs(2);
 
-/// Upper limits for the wait after an attempt without a connection, and after any other failure.
+/// Upper limit for the wait of a member that could not reach the server.
 const RECONNECT_MAX: Duration = Duration::from_secs(5 * 60);
+/// Upper limit for the wait after any other failure.
 const RETRY_MAX: Duration = Duration::from_secs(60 * 60);
 
 /// The wait doubles with each request that a server declines, up to this time.
 const BACKOFF_MAX: Duration = Duration::from_secs(6 * 60 * 60);
 
-/// Limits for the wait for each earlier member in line. The upper one is longer than any download.
+/// Limits for how much longer a member waits than the one before it in line. The upper limit is longer than any download.
 const TURN_MIN: Duration = Duration::from_secs(5);
 const TURN_MAX: Duration = Duration::from_secs(60);
 
+/// What the turns of the members depend on, for one list.
 pub(crate) struct Schedule<'a> {
     pub(crate) period: Duration,
     pub(crate) last: &'a Attempt,
-    /// Whether that attempt says nothing about the list as it is now.
+    /// Whether the list has changed since the last attempt, so that a new attempt is due at once.
     pub(crate) is_outdated: bool,
-    /// The age of that attempt when this member first saw it.
+    /// The age of the last attempt when this member first saw it.
     pub(crate) age: Duration,
     /// The ids of the Raft group, the leader first.
     pub(crate) group: &'a [u64],
 }
 
 impl Schedule<'_> {
-    /// The time from when a member first saw the last attempt to its turn. `None` if it has none.
+    /// How long a member waits for its turn, from the moment when it first saw the last attempt. `None` if it is not in line.
     pub(crate) fn wait(&self, member: u64) -> Option<Duration> {
         let Attempt { unreachable_from, problem, declined, retry_after, .. } = self.last;
+
         let mut line = self.group.to_vec();
         if *declined > 0 {
             // Providers also refuse single clients, so the next member has the next attempt.
@@ -43,6 +50,7 @@ impl Schedule<'_> {
             line.retain(|id| *id != self.last.member);
             line.insert(0, self.last.member);
         }
+
         let pause = if self.is_outdated {
             SOON
         } else if *declined > 0 {
@@ -51,6 +59,7 @@ impl Schedule<'_> {
         } else if unreachable_from.contains(&member) {
             self.period.min(RECONNECT_MAX) + SOON * 2
         } else if !unreachable_from.is_empty() {
+            // Another member could not reach the server, so those that have not tried yet do so at once.
             line.retain(|id| !unreachable_from.contains(id));
             SOON
         } else if problem.is_some() {
@@ -58,6 +67,7 @@ impl Schedule<'_> {
         } else {
             self.period
         };
+
         let position = u32::try_from(line.iter().position(|id| *id == member)?).ok()?;
         Some(pause.saturating_sub(self.age) + self.period.clamp(TURN_MIN, TURN_MAX) * position)
     }

@@ -1,6 +1,7 @@
-//! The ListSources in the store, each with the record of its last download.
+//! Reads the ListSources from the store, and reads and writes the record of each one's last download.
 //!
-//! The record is no part of the object, so that a download without news changes no policy, and a rollback restores no old result.
+//! The record is stored apart from the ListSource. So a download with unchanged content changes no policy, and a rollback restores no old
+//! result.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,27 +22,29 @@ pub(crate) struct Attempt {
     /// The id of the member that made it.
     pub(crate) member: u64,
     pub(crate) time: Option<u64>,
+    /// Why the attempt has failed. `None` after a success.
     pub(crate) problem: Option<String>,
     /// The same text, with its commands as separate parts.
     #[serde(skip_serializing_if = "Message::is_empty")]
     pub(crate) problem_parts: Message,
-    /// The members that could not reach a server in this round.
+    /// The members that have tried in turn, and could not reach the server.
     pub(crate) unreachable_from: BTreeSet<u64>,
     /// How often in a row a server has declined the request.
     pub(crate) declined: u32,
-    /// The pause that it has asked for then, in seconds.
+    /// The pause that the server has asked for with its last refusal, in seconds.
     pub(crate) retry_after: u64,
     /// The time of the last success.
     pub(crate) succeeded: Option<u64>,
     /// The number of entries for each URL at the last success.
     pub(crate) entries: BTreeMap<String, usize>,
-    /// What the list has left out then.
+    /// The warnings of the last success about the entries that the list omits.
     pub(crate) left_out: Vec<String>,
+    /// The fields that only a newer version knows.
     #[serde(flatten)]
     pub(crate) other: Other,
 }
 
-/// A list that follows URLs.
+/// A list that is downloaded from URLs: its ListSource, and the record of its last attempt.
 pub struct Followed {
     pub(crate) name: String,
     pub spec: ListSourceSpec,
@@ -51,7 +54,7 @@ pub struct Followed {
 }
 
 impl Attempt {
-    /// An older member changes only the text of the problem, and leaves the parts of an earlier one.
+    /// The problem as a message. The parts count only if they match the text, because an older member replaces only the text.
     pub(crate) fn problem(&self) -> Option<Message> {
         let text = self.problem.as_ref()?;
         Some(if self.problem_parts.to_string() == *text { self.problem_parts.clone() } else { text.into() })
@@ -72,12 +75,14 @@ impl Followed {
     pub fn read(reader: &Reader, name: &str) -> Result<Option<Followed>, ApiError> {
         let Some(record) = reader.get(&source_key(name))? else { return Ok(None) };
         let Ok(source) = records::decode::<ListSource>(&record.value) else { return Ok(None) };
-        // An older record belongs to a deleted list with the same name.
+
+        // A record from before the creation of the source belongs to a deleted list with the same name.
         let last = record_store::get_local(reader, &attempt_key(name))?
             .filter(|last| last.revision > record.create_revision);
         Ok(Some(Followed { name: name.to_owned(), spec: source.spec, revision: record.mod_revision, last }))
     }
 
+    /// The last attempt, or an empty one with the number 0.
     pub(crate) fn last(&self) -> Attempt {
         self.last.as_ref().map(|last| last.value.clone()).unwrap_or_default()
     }
@@ -129,7 +134,7 @@ pub(crate) fn source_key(name: &str) -> Key {
     Key::from(list_source::key(name).path())
 }
 
-/// The prefix of the parts of a list.
+/// The key prefix of the GlobalNetworkSets that have the addresses of a list.
 pub(crate) fn parts(name: &str) -> Key {
     Key::from(ResourceKey::global(Kind::GlobalNetworkSet, part_prefix(name)).path())
 }

@@ -1,4 +1,7 @@
-//! Refreshes each list when it is the turn of this member. On the leader, it also raises an alarm for each list that has failed.
+//! The background task that downloads the address lists with a URL periodically.
+//!
+//! The task runs on each member, and checks once a second whether the `Schedule` of a list gives this member the turn. On the leader, it
+//! also raises an alarm for each list whose last download has failed, and deletes the download records of deleted lists.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,17 +27,21 @@ use tokio::time::Instant;
 
 use crate::refresh::{Refresh, time_of_day};
 use crate::schedule::Schedule;
-use crate::state::{self, Followed};
+use crate::state::{self, Attempt, Followed};
 
+/// How often the task checks whether a download is due.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The interval in a cluster without such lists. A new one ends it.
+/// How long the task sleeps while the cluster has no list with a URL. Storing such a list wakes the task at once.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
-/// Upper limit for the pause after an attempt that has left no record, for example because the quorum was lost.
+/// Upper limit for the pause after an attempt of this member. Normally the record of the attempt sets the next turn. The pause prevents a
+/// download in each second if that record cannot be written, for example because the quorum was lost.
 const UNRECORDED_PAUSE_MAX: Duration = Duration::from_secs(60);
 
+/// The name under which the alarms are raised.
 const ALARM: &str = "lists";
+/// Upper limit for the failed lists that get an alarm.
 const ALARMS_MAX: usize = 10;
 
 /// Runs on every member that is not restricted, until it is aborted.
@@ -53,26 +60,31 @@ pub async fn run(cluster: ClusterHandle, registry: Registry) {
 struct Task {
     cluster: ClusterHandle,
     registry: Registry,
+    /// By the name of the list.
     timers: BTreeMap<String, Timer>,
 }
 
-/// Measures the time since the last attempt without the time of day, which can be unset or jump.
+/// Measures the time since the last attempt to download a list. It uses the monotonic clock, because the wall clock can be unset or jump.
 struct Timer {
-    /// The revision of the attempt or of the source, whichever is later.
+    /// The revision of the last attempt or of the ListSource, whichever is later. A new revision restarts the timer.
     revision: Revision,
+    /// When this member first saw that revision.
     started: Instant,
-    /// The age of an attempt that was made before this process started.
+    /// How old the attempt was at `started`. It is zero unless the attempt was made before the task first saw the list.
     age: Duration,
+    /// This member makes no attempt before this time.
     paused_until: Instant,
 }
 
 impl Task {
+    /// Updates the timers and the alarms, and downloads the lists that are due.
     async fn step(&mut self) -> Result<(), ApiError> {
         let lists = Followed::all(self.registry.reader())?;
         self.timers.retain(|name, _| lists.iter().any(|list| list.name == *name));
         for list in &lists {
             self.update_timer(list);
         }
+
         if self.registry.raft().status().is_leader() {
             self.cluster.alarms.set(ALARM, lists.iter().filter_map(alarm).take(ALARMS_MAX).collect());
             let author = author::node(&self.cluster.node_name, "the list has no URL any more");
@@ -80,6 +92,7 @@ impl Task {
         } else {
             self.cluster.alarms.clear(ALARM);
         }
+
         for list in &lists {
             if self.is_due(list) && self.can_write(list).await? {
                 if let Err(error) = self.refresh(&list.name).await {
@@ -93,29 +106,34 @@ impl Task {
         Ok(())
     }
 
+    /// Starts the timer of a list, if the list is new to the task, has changed, or has a new attempt.
     fn update_timer(&mut self, list: &Followed) {
         let revision = list.attempted().max(list.revision);
-        let age = match (self.timers.get(&list.name), list.last().time, time_of_day()) {
-            (Some(timer), ..) if timer.revision == revision => return,
-            (Some(_), ..) => Duration::ZERO,
-            _ if list.last.is_none() => Duration::ZERO,
-            (None, Some(then), Some(now)) => Duration::from_secs(now.abs_diff(then)),
-            // Otherwise a host without a clock that restarts each day would never download.
-            (None, ..) => Duration::MAX,
+        let age = match self.timers.get(&list.name) {
+            Some(timer) if timer.revision == revision => return,
+            None if list.last.is_some() => age_by_wall_clock(&list.last()),
+            Some(_) | None => Duration::ZERO,
         };
+
         let now = Instant::now();
         self.timers.insert(list.name.clone(), Timer { revision, started: now, age, paused_until: now });
     }
 
+    /// Whether this member has the turn to download the list, and the cluster has a quorum to store it.
     fn is_due(&self, list: &Followed) -> bool {
-        let (raft, last) = (self.registry.raft().status(), list.last());
         let Some(timer) = self.timers.get(&list.name) else { return false };
+        let raft = self.registry.raft().status();
+        let last = list.last();
+
+        // The schedule needs the Raft group in the same order on each member, with the leader first.
         let mut group: Vec<u64> = raft.group().collect();
         group.sort_unstable_by_key(|id| (Some(*id) != raft.leader, *id));
         group.dedup();
-        // A confirmed trial may have accepted what the last attempt has refused.
+
+        // An edit can have removed the cause of a failure. For example, a confirmed trial may have stored the refused content.
         let may_be_solved = last.problem.is_some() && list.was_edited(self.registry.reader());
         let is_outdated = list.attempted() < list.revision || may_be_solved;
+
         let schedule =
             Schedule { period: list.spec.period(), last: &last, is_outdated, age: timer.age, group: &group };
         let has_turn =
@@ -123,10 +141,11 @@ impl Task {
         has_turn && raft.has_quorum() && Instant::now() >= timer.paused_until
     }
 
-    /// Whether no other member has made an attempt meanwhile, and no trial has the list.
+    /// Catches up with the leader, and checks that no other member has made an attempt meanwhile, and that no open trial changes the list.
     async fn can_write(&self, list: &Followed) -> Result<bool, ApiError> {
         self.cluster.records.catch_up().await?;
         let reader = self.registry.reader();
+
         if let Some(trial) = open_trial::read(reader)? {
             let mut keys = reader.keys_after(&state::parts(&list.name), Revision::ZERO);
             keys.push(state::source_key(&list.name));
@@ -134,10 +153,11 @@ impl Task {
                 return Ok(false);
             }
         }
+
         Ok(Followed::read(reader, &list.name)?.is_some_and(|current| current.attempted() == list.attempted()))
     }
 
-    /// Writes as a client, so that the PolicyTests and the limits for network sets apply.
+    /// Downloads a list and stores it. The write counts as that of a client, so that the PolicyTests and the limits for network sets apply.
     async fn refresh(&self, name: &str) -> Result<(), ApiError> {
         let list = List::to_refresh(name.to_owned());
         let mut facts = Facts::at(prepared::now(self.registry.reader()));
@@ -154,11 +174,19 @@ impl Task {
     }
 }
 
+/// The age of an attempt. An unknown age counts as endless, because otherwise a host without a clock that restarts each day would never
+/// download.
+fn age_by_wall_clock(attempt: &Attempt) -> Duration {
+    let (Some(then), Some(now)) = (attempt.time, time_of_day()) else { return Duration::MAX };
+    Duration::from_secs(now.abs_diff(then))
+}
+
+/// The alarm for a list whose last download has failed.
 fn alarm(list: &Followed) -> Option<Message> {
     let name = &list.name;
     let mut alarm = Message::from(format!("the list {name} is not updated: ")).then(list.last().problem()?);
 
-    // Another attempt would be refused for the same reason.
+    // If the problem asks the user to accept the content, another attempt would be refused for the same reason.
     let needs_acceptance = acceptance(name).parts().iter().all(|command| alarm.parts().contains(command));
     if !needs_acceptance {
         alarm += Message::from(". To try again now: ").then(command(["refresh", name]));
