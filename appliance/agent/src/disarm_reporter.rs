@@ -1,6 +1,7 @@
 //! Copies the records of `disarm`, `arm` and `--local` from the data directory to the store, so that all administrators see them.
 //!
-//! The commands work without a node and without a quorum, so the copies can come later.
+//! These commands change the rules of one host directly: `disarm` opens the host, `arm` closes it again, and `--local` adds a rule only
+//! there. They work without a node and without a quorum, so each appends a line to a file, and this task copies the lines when it can.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -20,10 +21,10 @@ use tokio::sync::watch;
 /// How long `disarm` and `arm` wait for the disk to accept their record. A disk that fails may never answer.
 pub const DISK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Between two attempts to write to the store.
+/// The pause after a failed write to the store.
 const RETRY: Duration = Duration::from_secs(10);
 
-/// Records that are copied at once. Older ones stay in the data directory.
+/// Upper limit for the records that one pass copies. Older ones remain only in the data directory.
 const COPIED_MAX: usize = 200;
 
 pub struct DisarmReporter {
@@ -35,7 +36,7 @@ pub struct DisarmReporter {
 }
 
 impl DisarmReporter {
-    /// Copies new records after the start, and whenever the host is opened or closed.
+    /// Copies new records after the start, whenever the host is disarmed or armed, and whenever its local rules change.
     pub async fn run(mut self) {
         let mut local_rules = self.registry.local_rules().subscribe();
         loop {
@@ -45,21 +46,25 @@ impl DisarmReporter {
                 tracing::debug!("cannot copy the record of a disarm to the store, will try again: {error}");
                 tokio::time::sleep(RETRY).await;
             }
+
             tokio::select! {
                 changed = self.report.wait_for(|report| disarmed(report) != reported) => if changed.is_err() { return },
                 _ = local_rules.changed() => {}
             }
+
             // The command changes the kernel before it writes the record.
             tokio::time::sleep(DISK_TIMEOUT).await;
         }
     }
 
-    /// Each record becomes a revision, so the history shows all of them.
+    /// Writes each new record to the Disarm object of this host. Each write is a revision, so the history shows all records.
     async fn copy(&self) -> Result<(), ApiError> {
         let records = read(&self.records).map_err(Status::internal)?;
         if records.is_empty() {
             return Ok(());
         }
+
+        // The stored object has the last record that was copied.
         let key = ResourceKey::global(Kind::Disarm, &self.node_name);
         let copied = match self.registry.find(&key).await? {
             Some(AnyResource::Disarm(last)) => {
@@ -68,6 +73,7 @@ impl DisarmReporter {
             _ => 0,
         };
         let first = copied.max(records.len().saturating_sub(COPIED_MAX));
+
         for spec in records.into_iter().skip(first) {
             let DisarmSpec { login, command, reason, .. } = &spec;
             let reason = match reason.as_str() {
@@ -81,7 +87,8 @@ impl DisarmReporter {
     }
 }
 
-/// Records a local rule. The cluster reads the end of a disarm from the last record, so the new one repeats it.
+/// Appends the record of a local rule to the file. The cluster reads the end of a disarm from the last record, so while the host is
+/// disarmed, the new record repeats that end.
 pub fn append(data_dir: &Path, mut record: DisarmSpec, is_disarmed: bool) -> Result<(), FileError> {
     let path = data_dir.join(layout::DATAPLANE).join(layout::DISARMS);
     if is_disarmed {
@@ -95,7 +102,7 @@ fn read(path: &Path) -> Result<Vec<DisarmSpec>, FileError> {
     Ok(text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect())
 }
 
-/// Until when the host is open. The report says it in its message.
+/// The message of the report while the host is disarmed. It names the end of the disarm, so it changes when that end does.
 fn disarmed(report: &NodeReportStatus) -> Option<String> {
     (report.state == EnforcementState::Disarmed).then(|| report.message.clone())
 }

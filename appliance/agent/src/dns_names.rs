@@ -1,6 +1,7 @@
-//! Answers what this host knows about DNS names, for traces.
+//! Answers the questions of another member about DNS names, which that member needs for a trace.
 //!
-//! The addresses of a name stay on the host that has learned them, so `sever` and the records of traffic also ask that host for the names.
+//! A rule can name a DNS name in place of addresses. Each host learns the addresses of such a name for itself, and does not store them in
+//! the cluster. So only that host knows them, and `sever` and the records of traffic also get the names from it.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use tokio::time::timeout;
 /// How long the answer of a node may take.
 pub const TIME_LIMIT: Duration = Duration::from_secs(5);
 
-/// How long its lookup may take.
+/// Time limit for a DNS lookup.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Upper limit for the pairs of addresses in a question.
@@ -36,7 +37,7 @@ pub struct Request {
 pub enum Subject {
     /// Which addresses do the resolvers of the host return for this name?
     Lookup(String),
-    /// By which names do its rules know these clients and servers?
+    /// By which names do the rules of the host know these addresses? Each pair is a client and a server.
     Pairs(Vec<(IpAddr, IpAddr)>),
 }
 
@@ -64,10 +65,12 @@ impl Subject {
             }
             Subject::Lookup(name) => name,
         };
-        // The rules of the host have the addresses of its last lookup.
+
+        // For a name in a rule, the answer has the addresses that the rule uses, which are those of the last lookup.
         if let Some(addresses) = names.followed().remove(&name).filter(|addresses| !addresses.is_empty()) {
             return Reply::Addresses(addresses.into_iter().collect());
         }
+
         let lookup = async {
             let _permit = LOOKUPS.acquire().await;
             addresses_of(&name, names).await

@@ -1,4 +1,8 @@
-//! Collects what the state of this host depends on: the report of the dataplane, the stored endpoints, and the trial in force.
+//! Calculates the `HostState` of this host: whether it is protected, and which *gaps* its protection has, such as an interface without an
+//! endpoint.
+//!
+//! The state is derived from a `Coverage`, which says what the rules cover. This file collects the coverage from the report of the
+//! dataplane, the stored endpoints, and the trial in force.
 
 use appliance_analysis::coverage::{Coverage, Interfaces};
 use appliance_analysis::evaluator::Changes;
@@ -26,7 +30,7 @@ const KINDS: [Kind; 3] = [Kind::HostEndpoint, Kind::FelixConfiguration, Kind::No
 /// Upper limit for the interfaces in an answer to another member, and for the addresses of each.
 const LISTED_MAX: usize = 64;
 
-/// This host at the time of a report.
+/// This host, as one report of its dataplane and the store describe it.
 pub struct LocalHost<'a> {
     pub name: &'a str,
     pub report: &'a NodeReportStatus,
@@ -34,7 +38,7 @@ pub struct LocalHost<'a> {
 }
 
 impl LocalHost<'_> {
-    /// The state now. A node without a quorum does not learn of changes.
+    /// The present state. Without a quorum, the node does not learn of changes, so the state says that its policy may be old.
     pub fn state(&self, raft: &Raft, drop_problems: &DropProblems) -> HostState {
         let mut state = self.reported_state(drop_problems);
         state.policy_may_be_old |= !raft.status().has_quorum();
@@ -64,27 +68,37 @@ impl LocalHost<'_> {
         }
     }
 
+    /// The name of the trial in force.
     fn trial(&self) -> Option<&str> {
         let trial = self.report.trial.as_ref().filter(|trial| trial.state == TrialState::InForce)?;
         Some(&trial.name)
     }
 
+    /// The coverage under the stored policy, without a trial.
     fn stored_coverage(&self) -> Coverage {
         let mut coverage = Coverage::of_report(self.report, |name| self.endpoint(name));
-        // `protect` can close this gap only after all members are upgraded, and older ones would take it for a worse one.
-        if let Some(own) = self.older_endpoint()
+
+        // The endpoint of an older `protect` can leave containers, virtual machines and pods open. These gaps are reported only after all
+        // members are upgraded: before that, `protect` cannot close them, and an older member would take them for worse gaps.
+        if let Some(endpoint) = self.older_endpoint()
             && let Ok(None) = feature_level::why_below(self.reader, feature_level::INTERFACES, "protect")
             && let Ok(Some(network)) = host_network::read(self.reader, self.name)
         {
-            coverage.add_guests(&own, &network);
+            coverage.add_guests(&endpoint, &network);
 
             let level = feature_level::of_cluster(self.reader).unwrap_or_default();
-            coverage.add_pods(&own, &network, self.open_prefixes(), level >= feature_level::FILTERED_PODS);
+            coverage.add_pods(
+                &endpoint,
+                &network,
+                self.open_prefixes(),
+                level >= feature_level::FILTERED_PODS,
+            );
         }
         coverage
     }
 
-    /// The setting `interfacePrefix`. It is empty if a WorkloadEndpoint has closed the interfaces with these prefixes.
+    /// The name prefixes of the workload interfaces that are still open: the setting `interfacePrefix`. The result is empty if the cluster
+    /// has a WorkloadEndpoint, because that closes the interfaces with these prefixes.
     fn open_prefixes(&self) -> &str {
         if self.reader.has_any(&Key::from(ResourceKey::prefix(Kind::WorkloadEndpoint, None))) {
             return "";
@@ -94,7 +108,8 @@ impl LocalHost<'_> {
         reported.map_or(DEFAULT_INTERFACE_PREFIX, |setting| &setting.value)
     }
 
-    /// The endpoint of `protect`, if an older version has written it. Then the state depends on the network of the host too.
+    /// The HostEndpoint that `protect` has written for this host, if an older version wrote it and so it covers less than a new one. The
+    /// state of such a host also depends on its network.
     pub(crate) fn older_endpoint(&self) -> Option<HostEndpoint> {
         let own = self.endpoint(&protection::endpoint_key(self.name).name)?;
         let scope = Scope::of(&own)?;
@@ -108,10 +123,12 @@ impl LocalHost<'_> {
         }
     }
 
+    /// The coverage with the changes of this trial. `None` if the trial cannot be read.
     fn tried_coverage(&self, trial: &str) -> Option<Coverage> {
         let AnyResource::Trial(trial) = self.find(&ResourceKey::global(Kind::Trial, trial))? else {
             return None;
         };
+
         let mut objects: Vec<Value> = trial.spec.put.into_iter().map(Value::Object).collect();
         objects.retain(|object| KINDS.iter().any(|kind| object["kind"] == kind.name()));
         let changes = changes::of_request(&objects, &trial.spec.delete).ok()?;
@@ -132,12 +149,14 @@ impl LocalHost<'_> {
         let node = ResourceKey::global(Kind::Node, self.name);
         let node = objects.remove(&node).unwrap_or_else(|| self.find(&node));
         let labels = node.map(|node| node.meta().labels.clone()).unwrap_or_default();
+
         let (_, records) =
             self.reader.list(&Key::from(ResourceKey::prefix(Kind::FelixConfiguration, None))).ok()?;
         for record in records {
             let key = ResourceKey::parse(record.key.as_str()?)?;
             objects.entry(key).or_insert_with_key(|key| stored::decode(key, &record.value).ok());
         }
+
         let configurations = objects.values().filter_map(|object| match object {
             Some(AnyResource::FelixConfiguration(configuration)) => Some(configuration),
             _ => None,
@@ -151,7 +170,8 @@ impl LocalHost<'_> {
     }
 }
 
-/// The interfaces that other hosts can reach. After an error there are none, so a new endpoint for one of them is a gap.
+/// The interfaces that other hosts can reach, with their addresses. The result is empty if the kernel cannot list them. A new endpoint that
+/// names one of them then counts as a gap.
 pub(crate) fn interfaces() -> Interfaces {
     let mut reachable = Interfaces::new();
     for (name, interface) in Monitor::open().and_then(|mut monitor| monitor.list()).unwrap_or_default() {

@@ -1,4 +1,4 @@
-//! Which records of the store concern the dataplane.
+//! Classifies the keys and events of the store by what they mean to the dataplane. The syncer uses this to skip unrelated changes.
 
 use std::sync::Arc;
 
@@ -13,13 +13,15 @@ pub fn is_policy(key: &Key) -> bool {
     is_enforced(key) || reported_addresses::node_of(key).is_some()
 }
 
-/// Whether the dataplane gets the revision that changes this key. `ctl --wait` needs the revision of each object that a client writes.
+/// Whether the dataplane must learn of a revision that changes this key. Besides policy, that is each object that a client writes, because
+/// `ctl --wait` waits until the host reports that revision.
 pub(crate) fn is_needed(key: &Key) -> bool {
     let kind = || key.as_str().and_then(ResourceKey::parse).map(|key| key.kind);
     is_policy(key) || kind().is_some_and(Kind::is_stored)
 }
 
-/// The position from which on all revisions only add, change and delete timed bans.
+/// The index at which the tail of `events` begins whose revisions only add, change and delete timed bans. It is the length of `events` if
+/// the last revision changes anything else.
 pub(crate) fn start_of_timed_bans(events: &[Arc<Event>]) -> usize {
     let has_only_timed_bans = |revision: &&[Arc<Event>]| {
         let mut records = revision.iter().flat_map(|event| event.before.iter().chain(&event.after));

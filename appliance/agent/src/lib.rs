@@ -1,7 +1,7 @@
 //! What a node does for its own host.
 //!
 //! [`enforce`] passes the policy to the dataplane, and reports the result. The other members can ask [`questions`] about the open
-//! [`connections`], the [`traffic`], a [`live_trace`], [`dns_names`], and the [`trials`] in force.
+//! [`connections`], the [`traffic`], the listening [`services`], a [`live_trace`], [`dns_names`], and the [`trials`] in force.
 
 // The crate is a part of one program. Names and types explain many of its items.
 #![allow(missing_docs)]

@@ -1,4 +1,5 @@
-//! Collects the listeners of this host from its sockets, its tunnels, IPsec and IPVS.
+//! Finds what listens on this host, for `status` and for the diagnosis. Besides the sockets of programs, these are the tunnels of the
+//! kernel, IPsec, and the services of IPVS.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +23,8 @@ pub fn ports() -> io::Result<BTreeSet<(u8, u16)>> {
     Ok(ports)
 }
 
-/// The listeners of some ports, sorted by port. Without sock_diag, a socket counts for all interfaces, and one at `::` for IPv4 too.
+/// The listeners at the ports that `has_port` selects, sorted by port. If the kernel lacks sock_diag, the options of a socket are unknown.
+/// It then counts for all interfaces, and a socket at `::` counts for IPv4 too.
 pub(crate) fn read(
     interfaces: &Interfaces,
     has_port: impl Fn(u16) -> bool,
@@ -32,9 +34,11 @@ pub(crate) fn read(
     for protocol in [TCP, UDP] {
         options.extend(socket_options::list(protocol).unwrap_or_default());
     }
-    let own = interfaces.values().flat_map(|interface| &interface.addresses).copied().collect();
+
+    // First come the listeners without a socket.
+    let own_addresses = interfaces.values().flat_map(|interface| &interface.addresses).copied().collect();
     // A kernel without xfrm has no IPsec.
-    let mut all = ipsec::list(&own).unwrap_or_default();
+    let mut all = ipsec::list(&own_addresses).unwrap_or_default();
     all.extend(tunnels.without_socket);
     all.extend(Ipvs::read().listeners());
     all.retain(|listener| has_port(listener.port));
@@ -49,6 +53,8 @@ pub(crate) fn read(
             name: socket.process,
             ..Listener::new(socket.protocol, socket.local.ip(), socket.local.port())
         };
+
+        // A socket without a known process is named after NFS, the program of its control group, or its tunnel.
         if listener.name.is_empty() && nfs_ports.contains(&(listener.protocol, listener.port)) {
             "nfsd".clone_into(&mut listener.name);
         }
@@ -65,6 +71,8 @@ pub(crate) fn read(
             listener.name.clone_from(kind);
             listener.is_tunnel = true;
         }
+
+        // A dual-stack socket also listens for IPv4.
         let is_raw = listener.port == 0;
         if listener.address == Ipv6Addr::UNSPECIFIED && !options.is_ipv6_only && !is_raw {
             all.insert(Listener { address: Family::V4.unspecified(), ..listener.clone() });

@@ -1,4 +1,5 @@
-//! The network of this host, with the facts that only a running node knows.
+//! Reads the interfaces, routes and NAT rules of this host, and adds two facts that only a running node knows: the former names of the
+//! interfaces, and whether the kernel can queue packets.
 
 use std::io;
 
@@ -17,7 +18,7 @@ pub fn read(reader: &Reader, node: &str) -> io::Result<HostNetwork> {
     Ok(network)
 }
 
-/// The same without a store. The call blocks.
+/// The network without the former names, for a caller that has no store. The call blocks.
 pub fn read_from_kernel() -> io::Result<HostNetwork> {
     Ok(with_kernel_support(network::read()?))
 }

@@ -1,4 +1,5 @@
-//! Answers what listens on this host, and how well it is protected.
+//! Answers the question of another member about this host: what listens on it, and how well it is protected. `status`, plans and the search
+//! for SSH ports ask this question.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -40,11 +41,11 @@ static RUNNING: Semaphore = Semaphore::const_new(2);
 #[serde(default)]
 pub struct Request {
     pub nodes: BTreeSet<String>,
-    /// Whether the answer has the SSH ports.
+    /// Whether to search for the ports of the SSH server, and to add them to the answer.
     pub ssh: bool,
-    /// Whether the answer has the coverage and the interfaces, from which a preview is calculated.
+    /// Whether to add the coverage and the interfaces, from which the asking member calculates the state after a change.
     pub preview: bool,
-    /// Whether the answer has the inventory. Older members cannot use it.
+    /// Whether to add the inventory: all listeners, together with the network of the host. Older members cannot use it.
     pub inventory: bool,
     /// The revision of the member that asks.
     pub revision: u64,
@@ -72,12 +73,13 @@ pub struct Reply {
 }
 
 impl Reply {
-    /// `None` if this node is busy with other such questions.
+    /// Builds the answer of this node. `None` if the node is busy with other such questions.
     pub async fn new(local: LocalConnections, drops: DropProblems, request: Request) -> Option<Reply> {
         // A question directly after a write must not get the state before it.
         let enforcement = local.report.borrow().state;
         let is_behind = matches!(enforcement, EnforcementState::Enforcing | EnforcementState::WaitingForSync)
             && local.wait_reported(request.revision, ENFORCEMENT_WAIT).await.is_err();
+
         let permit = tokio::time::timeout(TIME_LIMIT, RUNNING.acquire()).await.ok()?.ok()?;
         let read = move || {
             let _permit = permit;
@@ -88,15 +90,18 @@ impl Reply {
 
     fn read(local: &LocalConnections, drops: &DropProblems, request: &Request, is_behind: bool) -> Reply {
         let report = local.report.borrow().clone();
-        let own = LocalHost { name: &local.node_name, report: &report, reader: local.registry.reader() };
-        let mut state = own.state(local.registry.raft(), drops);
+        let this_host =
+            LocalHost { name: &local.node_name, report: &report, reader: local.registry.reader() };
+        let mut state = this_host.state(local.registry.raft(), drops);
         state.policy_may_be_old |= is_behind;
+
         let mut problems = problems(&state);
         let inventory = inventory(local)
             .inspect_err(|error| problems.push(format!("cannot list its ports: {error}")))
             .ok();
         let mut services = inventory.as_ref().map(Inventory::services).unwrap_or_default();
         services.retain(|service| service.port != 0);
+
         Reply {
             services,
             problems,
@@ -111,7 +116,7 @@ impl Reply {
             cluster_ports: cluster_ports(&report, &local.always_open.borrow()),
             state: Some(state),
             local_rules: local.registry.local_rules().encode(),
-            coverage: if request.preview { own.coverage() } else { None },
+            coverage: if request.preview { this_host.coverage() } else { None },
             interfaces: if request.preview { host_state::interfaces() } else { Interfaces::new() },
         }
     }
@@ -134,7 +139,8 @@ pub fn inventory_in(network: HostNetwork, dns: &Names) -> io::Result<Inventory> 
     Ok(inventory.bounded())
 }
 
-/// The gaps that older versions expect as text. They add those of interfaces and of IPv6 themselves.
+/// The gaps in the protection as text, in the form that older versions expect. The gaps of interfaces and of IPv6 are left out, because
+/// those versions add them themselves.
 pub fn problems(state: &HostState) -> Vec<String> {
     let gaps = state.gaps.iter().filter(|gap| !matches!(gap.kind, GapKind::Interface | GapKind::Ipv6));
     gaps.take(PROBLEMS_MAX).map(|gap| gap.message.clone()).collect()

@@ -1,7 +1,10 @@
-//! Repeats the search for SSH on the hosts that a join has just protected: at boot, the node can join before the SSH server listens.
+//! Opens the SSH ports of a host whose SSH server has started only after the host joined.
 //!
-//! The leader asks and writes, because a restricted host cannot change its settings. Ports are only added, and only until somebody
-//! else changes the FelixConfiguration of the host.
+//! A join searches for the ports of the SSH server, and keeps them open when it protects the host. At boot, the node can join before that
+//! server listens. So for five minutes after a join, this task repeats the search, and adds new ports to the FelixConfiguration of the
+//! host. It never removes a port, and it stops for a host as soon as somebody else changes that FelixConfiguration.
+//!
+//! The leader asks and writes, because a restricted host cannot change its own settings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -63,6 +66,7 @@ impl Search {
         if self.hosts.is_empty() && revision == self.revision {
             return Ok(());
         }
+
         let mut earlier = std::mem::take(&mut self.hosts);
         for member in store.members_local()? {
             if (OffsetDateTime::now_utc() - member.joined).unsigned_abs() > PERIOD {
@@ -70,7 +74,8 @@ impl Search {
             }
             let key = Key::from(configuration_key(&member.name).path());
             let Some(settings) = store.get_local::<FelixConfiguration>(&key)? else { continue };
-            // Only a join writes the record of a name.
+
+            // Only a join writes the record of a name, so its revision is that of the join.
             let join = store.get_local::<MemberId>(&records::name_key(&member.name))?;
             let searched = match earlier.remove(&member.name) {
                 Some(host) if host.settings.revision == settings.revision => host.searched,
@@ -83,13 +88,15 @@ impl Search {
         Ok(())
     }
 
-    /// A search can connect to the services of a host, so only a host with a new listener searches again.
+    /// Asks the new hosts what listens on them. Those with a new TCP listener then search for SSH again. The others do not, because a
+    /// search can connect to the services of the host.
     async fn repeat(&mut self) {
         let mut changed =
             self.ask(Request { nodes: self.hosts.keys().cloned().collect(), ..Request::default() }).await;
         changed.retain(|name, reply| {
             self.hosts.get(name).is_some_and(|host| !listening(reply).is_subset(&host.searched))
         });
+
         let request = Request { nodes: changed.into_keys().collect(), ssh: true, ..Request::default() };
         for (name, reply) in self.ask(request).await {
             if let Some(host) = self.hosts.get_mut(&name)
@@ -113,7 +120,8 @@ impl Search {
 impl NewHost {
     async fn add_ports(&mut self, registry: &Registry, reply: &Reply) -> Result<(), ApiError> {
         let listening = listening(reply);
-        // A host without an SSH server reports a port too.
+
+        // A host without an SSH server reports a port too, so only a port with a listener counts.
         let found: BTreeSet<u16> =
             reply.ssh_ports.iter().copied().filter(|port| listening.contains(port)).collect();
         if !found.is_subset(&Ssh::of(&self.settings.value).ports) {

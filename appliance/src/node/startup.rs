@@ -114,7 +114,7 @@ async fn start_and_run(config: Config, signals: &mut Signals) -> Result<Ending, 
     }
 }
 
-/// Returns `None` if the data is damaged: the next start replaces it.
+/// Starts all parts in order. Returns `None` if the data is damaged: the next start replaces it.
 async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
     let start = Instant::now();
     log_settings(&config);
@@ -144,13 +144,15 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         }
         started => started?,
     };
+
     let Listeners { socket, network, missing, .. } = listeners;
     port_alarms::report_missing(&cluster, &config, &missing);
     let shared_ports = port_alarms::watch_shared(cluster.clone(), config.clone(), bound);
     tasks.spawn_with("shared ports", Lifetime::Finite, shared_ports);
+
     let registry = Registry::new(member.raft.clone(), member.reader.clone());
     registry.local_rules().open(&config.run_dir);
-    let policy = LocalTracer::new(&identity.node_name);
+    let tracer = LocalTracer::new(&identity.node_name);
     let boot_folders = BootFolders::default();
     let context = EnforcerContext {
         settings: config.enforcer(),
@@ -164,7 +166,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         removed: identity.removed,
         reports: &cluster.reports,
         alarms: &cluster.alarms,
-        policy: &policy,
+        tracer: &tracer,
         dns: Default::default(),
         boot_folders: boot_folders.clone(),
         kernel,
@@ -187,12 +189,13 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
             questions::run(
                 asked,
                 connections.clone(),
-                policy,
+                tracer,
                 enforcer.traffic.clone(),
                 enforcer.files.clone(),
             ),
         );
     }
+
     if identity.has_log || identity.joined.is_some() {
         // An existing cluster may have no leader now, and the start does not wait for one.
         let creation = retry_default_objects(cluster.clone(), registry.clone(), objects.clone());
@@ -205,6 +208,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         identity = identity.with_log();
         node_identity::save(data_dir.path(), &identity)?;
     }
+
     member.start_tasks(&cluster, &mut tasks);
     tasks::of_store(&mut tasks, &config, &cluster, &registry, boot_folders);
     tasks::of_identity(&mut tasks, &cluster, &identity);

@@ -1,4 +1,7 @@
-//! Reports the connections that may have got in while another program had changed the table. They stay open after the repair.
+//! Raises an alarm about connections that got in while the rules of this host were missing.
+//!
+//! Another program can flush or change our nftables table. The dataplane repairs the table, but a connection from that time stays open. So
+//! after each repair, this task searches for open connections that the policy denies, and keeps the alarm up until they have ended.
 
 use std::time::Duration;
 
@@ -8,18 +11,21 @@ use appliance_resources::{EnforcementState, Message};
 use super::local::LocalConnections;
 use super::messages::{Found, Operator, Purpose, Search};
 
-/// Before the first search, so that several repairs cause one.
+/// The pause before the first search, so that several repairs cause only one.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 
-/// Between two searches while such connections are open. It doubles up to the limit, because a search reads the whole policy.
+/// Upper limit for the pause between two searches while such connections are open. The pause doubles, because a search reads the whole
+/// policy.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// The name of the alarm.
 const ALARM: &str = "after-repair";
 
-/// Runs until the reports end. `was_open`: the node has found no rules at its start.
+/// Runs until the dataplane stops reporting. `was_open` says that the node has found no rules at its start, which counts as a repair.
 pub async fn run(local: LocalConnections, alarms: Alarms, mut was_open: bool) {
-    let (mut report, mut repairs) = (local.report.clone(), 0);
+    let mut report = local.report.clone();
+    let mut repairs = 0;
+
     while report
         .wait_for(|status| {
             status.state == EnforcementState::Enforcing && (was_open || status.drift.repairs > repairs)
@@ -40,6 +46,7 @@ pub async fn run(local: LocalConnections, alarms: Alarms, mut was_open: bool) {
                 status.revision
             };
 
+            // The preview of an empty change lists the connections that the stored policy denies.
             let purpose = Purpose::Preview { objects: Vec::new(), delete: Vec::new() };
             let operator =
                 Operator { name: String::new(), session: None, other_sessions: Vec::new(), address: None };
@@ -52,7 +59,7 @@ pub async fn run(local: LocalConnections, alarms: Alarms, mut was_open: bool) {
     }
 }
 
-/// Names no client, because viewers see the alarm.
+/// The text of the alarm. It names no client, because users with the role viewer see alarms.
 fn describe(node: &str, found: &Found) -> Message {
     let mut servers: Vec<&str> = found.examples.iter().map(|example| example.to.as_str()).collect();
     servers.sort_unstable();

@@ -1,5 +1,7 @@
-//! Ends the TCP connections of newly blocked addresses. The kernel drops their packets already, but they would keep their sockets,
-//! and continue after the block.
+//! Ends the TCP connections of newly blocked addresses. The kernel drops their packets already, but the connections would keep their
+//! sockets, and continue after the block has ended.
+//!
+//! A block is stored as a GlobalNetworkSet, so the task watches these sets.
 
 use std::io;
 use std::time::Duration;
@@ -21,15 +23,17 @@ use tokio::time::{sleep, timeout};
 
 use super::local::LocalConnections;
 
-/// After each search, so that many blocks cause few of them.
+/// The pause after each search for connections, so that many blocks cause few searches.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Runs until it is aborted, or the store stops.
 pub async fn run(mut local: LocalConnections) {
-    let (reader, prefix) =
-        (local.registry.reader().clone(), Key::from(ResourceKey::prefix(Kind::GlobalNetworkSet, None)));
+    let reader = local.registry.reader().clone();
+    let prefix = Key::from(ResourceKey::prefix(Kind::GlobalNetworkSet, None));
     let mut after = reader.revision();
+
     loop {
+        // Wait for a change of a set, and also take the changes that are queued behind it.
         let Ok(mut watcher) = reader.watch(&prefix, after) else {
             after = reader.revision();
             sleep(PAUSE).await;
@@ -45,15 +49,18 @@ pub async fn run(mut local: LocalConnections) {
         }
         after = watcher.progress();
         drop(watcher);
+
+        // Wait until the kernel enforces these changes. Before that, a blocked client could connect again.
         let needed = events.iter().filter_map(|event| Some(event.after.as_ref()?.mod_revision.0)).max();
-        // Before the kernel enforces a block, its client could connect again.
         let is_enforced = |report: &NodeReportStatus| {
             Some(report.revision) >= needed && report.state == EnforcementState::Enforcing
         };
         if local.report.wait_for(is_enforced).await.is_err() {
             return;
         }
-        let (local, keys) = (local.clone(), events.into_iter().map(|event| event.key.clone()).collect());
+
+        let local = local.clone();
+        let keys = events.into_iter().map(|event| event.key.clone()).collect();
         match spawn_blocking(move || end_connections(&local, keys)).await {
             Ok(Ok(0)) | Err(_) => {}
             Ok(Ok(count)) => tracing::info!("ended {count} connections of blocked addresses"),
@@ -63,10 +70,13 @@ pub async fn run(mut local: LocalConnections) {
     }
 }
 
-/// Ends the connections of those of these sets that are blocks now. Returns their number.
+/// Ends the connections from the networks in these sets, and returns their number. A set counts only if it is a block that applies to this
+/// host and has not expired.
 fn end_connections(local: &LocalConnections, sets: Vec<Key>) -> io::Result<usize> {
-    let (reader, mut nets) = (local.registry.reader(), Vec::new());
+    let reader = local.registry.reader();
     let now = prepared::now(reader);
+
+    let mut nets = Vec::new();
     for set in sets.iter().filter_map(|key| stored::with_block_label(key, &reader.get(key).ok()??.value)) {
         let block =
             set.block().filter(|block| Time::of(&block.metadata.annotations).is_none_or(|end| now < end));
@@ -76,6 +86,7 @@ fn end_connections(local: &LocalConnections, sets: Vec<Key>) -> io::Result<usize
     if nets.is_empty() {
         return Ok(0);
     }
+
     let open = local.always_open.borrow().clone();
     end_connections_of(nets, &open)
 }
@@ -92,6 +103,7 @@ pub fn end_connections_of(nets: Vec<IpNet>, open: &AlwaysOpen) -> io::Result<usi
             && !client.is_loopback()
             && !interfaces.values().any(|interface| interface.addresses.contains(&client))
     };
+
     let sockets = established()?.into_iter().map(|socket| (socket.local, socket.remote)).collect();
     Connections::open()?.sever_matching(sockets, is_blocked)
 }

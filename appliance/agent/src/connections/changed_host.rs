@@ -1,6 +1,6 @@
-//! Decides whether a change takes a connection of this host away, through its rules or through its NAT.
+//! Decides whether a connection of this host would still reach its server after a change of the rules or of NAT.
 //!
-//! The open connections and the recorded flows of a preview are both judged here.
+//! A connection is judged by its first packet. Previews and trials use this for the open connections and for the recorded flows.
 
 use appliance_analysis::evaluator::{Evaluator, Host};
 use appliance_analysis::traffic::{Decision, Outcome, PolicyState, StopCause};
@@ -37,7 +37,8 @@ impl ChangedHost {
         self.before.verdict(first) == Verdict::Allow
     }
 
-    /// Why the connection that begins with this packet does not reach its server after the change. `None` if it does.
+    /// The decision that keeps the connection with this first packet from its server after the change. `None` if it still reaches the
+    /// server.
     pub(crate) fn denial(&self, first: &Packet) -> Option<Decision> {
         if self.after.verdict(first) == Verdict::Deny {
             return Some(Decision::of(Outcome::Deny, &self.after.evaluate(first)));
@@ -47,7 +48,7 @@ impl ChangedHost {
         has_other_nat.then(|| Decision::by(Outcome::Deny, Check::NatEnds))
     }
 
-    /// The part of the change that causes such a denial.
+    /// The part of the change that causes the denial of this packet.
     pub(crate) fn cause(&self, first: &Packet, changes_only_lists: bool) -> StopCause {
         let before = PolicyState { cluster: &self.states.before, host: &self.before };
         let after = PolicyState { cluster: &self.states.after, host: &self.after };
@@ -71,7 +72,8 @@ impl ChangedHost {
         }
     }
 
-    /// A new forward takes its ports from the local service.
+    /// Whether NAT leads an arriving packet to another server after the change. For example, a new forward takes a port from a local
+    /// service.
     fn gets_another_server(&self, first: &Packet) -> bool {
         let Some(arriving) = first.path.interface(InterfaceSide::Arriving) else { return false };
         let Packet { protocol, source, destination, icmp, .. } = *first;

@@ -1,4 +1,5 @@
-//! Evaluates each open connection of this host as if its client opened it again.
+//! Finds the open connections of this host that the policy denies, for a preview or for `sever`. Each connection in conntrack is evaluated
+//! as if its client opened it again.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +24,8 @@ use super::messages::{Found, OPEN_FLOWS_MAX, OpenFlow, Purpose, Search, flow_key
 /// Maximum number of examples in the answer of a node.
 const EXAMPLES_MAX: usize = 10;
 
-/// Finds the denied connections, and ends them if the search asks for it. `host` has no interfaces yet.
+/// Finds the denied connections, and ends them if the search asks for it. The operator's own SSH sessions are listed, but never ended. This
+/// function adds the interfaces of `host` itself.
 pub fn search(
     states: &States,
     host: Host,
@@ -59,6 +61,7 @@ pub fn search(
             found.problem = denied.err().or(found.problem);
             continue;
         };
+
         let Connection { client, server, final_server, .. } = connection;
         let is_yours = connection.is_tcp() && search.operator.owns(client, final_server);
         if ends_them
@@ -68,6 +71,7 @@ pub fn search(
             found.problem = Some(format!("cannot end a connection from {client} to {server}: {error}"));
             continue;
         }
+
         found.count += usize::from(!(ends_them && is_yours));
         *counts.entry((client.ip(), connection.message().server(server.ip()), is_yours)).or_default() += 1;
         flows.insert(OpenFlow { is_yours, ..flow });
@@ -82,8 +86,11 @@ pub fn search(
     Ok(Found { examples: examples(counts), ..found })
 }
 
-/// A wrong guess must not end an allowed connection. The error says why the verdict is not known; it has no address, because
-/// viewers see it.
+/// The flow of a connection, if the policy after the change denies it.
+///
+/// Conntrack does not know at which interface a connection has arrived, and sometimes not which end is the client. A wrong guess must not
+/// end an allowed connection, so all possibilities must be denied. The error says why the verdict is not known. It names no address,
+/// because users with the role viewer see it.
 fn denied_flow(
     host: &ChangedHost,
     kernel: &mut Connections,
@@ -92,6 +99,8 @@ fn denied_flow(
     connection: &Connection,
 ) -> Result<Option<OpenFlow>, String> {
     let port = connection.server.port();
+
+    // Returns the possible first packets, the most probable one first, if all are denied. Returns none if the most probable one passes.
     let mut denied_packets = |connection: &Connection| {
         let mut packets = kernel
             .first_packets(connection, network, None)
@@ -120,7 +129,7 @@ fn denied_flow(
     }))
 }
 
-/// A connection to a published port counts as incoming.
+/// The direction of the connection with this first packet. A connection to a published port counts as incoming.
 pub(crate) fn direction(first: &Packet, network: &HostNetwork) -> Direction {
     match first.path {
         Path::Out { .. } => Direction::Outgoing,
@@ -129,6 +138,8 @@ pub(crate) fn direction(first: &Packet, network: &HostNetwork) -> Direction {
     }
 }
 
+/// The most important examples: those of the operator, then the most frequent ones. The key of `counts` is the client, the server, and
+/// whether the connections are the operator's.
 fn examples(counts: BTreeMap<(IpAddr, String, bool), usize>) -> Vec<Example> {
     let example = |((from, to, yours), count)| Example { from, to, count, yours };
     let mut examples: Vec<Example> = counts.into_iter().map(example).collect();

@@ -1,6 +1,9 @@
-//! Finds the logins and tunnels of the operator that a change closes at other hosts than this one.
+//! Finds out whether a change locks the operator out of other hosts of the cluster. `login` does the same for this host.
 //!
-//! No host is asked, so that a silent one delays no command. The addresses and routes are those of the stored descriptions.
+//! For the SSH server and the VPN server of each member, `ways_in` lists the *ways* on which the operator may reach it, such as directly or
+//! through a port forward of a gateway. If one of the most likely ways works before the change and not after it, that is a [`Loss`].
+//!
+//! No host is asked, so that a silent one delays no command. The addresses and routes are those that the hosts have stored in the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -17,11 +20,11 @@ use super::login_cause;
 use super::tunnel::{Opening, any_client};
 use super::ways_in::{Client, Rank, Server, Way, Ways};
 
-/// The description of a host has the kind of a VPN interface, but not its port. These are the usual UDP ports of WireGuard, OpenVPN and
-/// Tailscale.
+/// The usual UDP ports of WireGuard, OpenVPN and Tailscale, by the kind of interface. The stored network of a host has the kind of a VPN
+/// interface, but not its port.
 const VPN_PORTS: [(&str, &[u16]); 2] = [("wireguard", &[51820]), ("tun", &[1194, 41641, 51820])];
 
-/// No VPN uses this port, so a host that admits it has no rule for its VPN in particular.
+/// A port that no VPN uses. A host that admits it admits UDP in general, and so has no rule for its VPN in particular.
 const DISCARD_PORT: u16 = 9;
 
 /// The cluster before and after a change.
@@ -40,11 +43,12 @@ pub(super) struct Loss<'a> {
     pub(super) host: Option<&'a str>,
     /// The host whose rules stop the packet, which can be a gateway.
     pub(super) ends_at: &'a str,
-    /// `None` for SSH.
+    /// The interface of the VPN whose server is lost. `None` if the server is that of SSH.
     tunnel: Option<&'a str>,
     from: Peer,
     /// Whether `from` only stands in for the operator, whose address a forward hides.
     is_hidden: bool,
+    /// The destination to which the operator connects, before any NAT.
     dialed: SocketAddr,
     cause: Message,
 }
@@ -52,7 +56,7 @@ pub(super) struct Loss<'a> {
 /// The calculation has reached a limit.
 pub(super) struct Incomplete;
 
-/// Whether the caller has evaluated the direct packet at this host, where it has more exact facts.
+/// Whether `login` has already evaluated the direct packet at this host, where it has more exact facts. That loss is not reported again.
 #[derive(Clone, Copy, PartialEq)]
 enum ThisHost {
     Checked,
@@ -75,7 +79,7 @@ impl<'a> Fleet<'a> {
         self.members.iter().find(|(_, addresses)| addresses.contains(&address)).map(|(host, _)| *host)
     }
 
-    /// Checks a login like the session itself, which can pass a gateway or come from another member.
+    /// Checks a new login with the addresses of the present session. It can pass a gateway, or come from another member.
     pub(super) fn check_session(
         &mut self,
         client: &Client,
@@ -88,7 +92,7 @@ impl<'a> Fleet<'a> {
         self.check(&client, &server, None, this_host)
     }
 
-    /// The same for a tunnel of this host.
+    /// Checks that a tunnel of this host could connect again.
     pub(super) fn check_tunnel(&mut self, opening: &'a Opening) -> Result<(), Incomplete> {
         let packet = &opening.packet;
         let to = packet.final_destination();
@@ -99,16 +103,17 @@ impl<'a> Fleet<'a> {
         self.check(&Client::at(packet.source.ip()), &server, Some(&opening.tunnel), ThisHost::Checked)
     }
 
-    /// Checks SSH and the VPN of each member besides that of the session. `vpn_ports` are the UDP ports of the session's own tunnel.
+    /// Checks the SSH server and the VPN server of each member except `session_host`, which has the present session at `session_address`.
+    /// `vpn_ports` are the UDP ports of the session's own tunnel.
     pub(super) fn check_others(
         &mut self,
         client: &Client,
-        of_session: Option<&str>,
+        session_host: Option<&str>,
         session_address: IpAddr,
         vpn_ports: &BTreeSet<u16>,
     ) -> Result<(), Incomplete> {
         for (host, mut addresses) in self.members.clone() {
-            if Some(host) == of_session {
+            if Some(host) == session_host {
                 continue;
             }
 
@@ -153,7 +158,8 @@ impl<'a> Fleet<'a> {
         Ok(())
     }
 
-    /// Whether a host with a VPN is on the link of a session whose own host has none.
+    /// Whether the session probably passes the VPN of `host`: the session's own host has no VPN to the operator, and shares a link with
+    /// `host`.
     fn is_vpn_gateway(&self, host: &str, client: &Client, session_address: IpAddr) -> bool {
         let own_vpn = self.owner(session_address).and_then(|own| self.vpn_to(client.address, own));
         let link = self.before.network(host).and_then(|network| network.link_with(session_address));
@@ -193,7 +199,7 @@ impl<'a> Fleet<'a> {
             let attempts = self.attempts(self.after, client, server, &way)?;
             let Some((dialed, delivery)) = attempts.first() else { continue };
 
-            // A changed forward can give this host another packet than that of the session, which is all that the caller knows.
+            // `login` knows only the packet of the session. A changed forward can give this host another packet, which must be judged here.
             let packet = &delivery.connection.request.packet;
             let is_like_session = server.has(*dialed)
                 || (server.has(packet.destination) && packet.source.ip() == client.address);
@@ -240,7 +246,7 @@ impl<'a> Fleet<'a> {
     /// Where the packets to each destination of a way end.
     fn attempts(
         &self,
-        cluster: &'a PreparedPolicy,
+        policy: &'a PreparedPolicy,
         client: &Client,
         server: &Server<'_>,
         way: &Way<'_>,
@@ -264,12 +270,13 @@ impl<'a> Fleet<'a> {
                 question.names.insert((host.to_owned(), client.address, to.ip()), client.names.clone());
             }
 
-            let deliveries = cluster.deliveries(&question).ok_or(Incomplete)?;
+            let deliveries = policy.deliveries(&question).ok_or(Incomplete)?;
             attempts.extend(deliveries.into_iter().map(|delivery| (*to, delivery)));
         }
         Ok(attempts)
     }
 
+    /// Why a packet does not reach the server after the change.
     fn cause(&self, dialed: SocketAddr, delivery: &Delivery<'_>, server: &Server<'_>) -> Message {
         let packet = &delivery.connection.request.packet;
         if !is_for(delivery, server) {
@@ -306,7 +313,7 @@ impl Loss<'_> {
         Some(Message::from(finding).then(cause))
     }
 
-    /// `None` for a tunnel, and for a jump host.
+    /// The login that is lost. `None` if the loss is that of a tunnel, or of a login from a jump host.
     pub(super) fn login(&self) -> Option<Login> {
         match (self.tunnel, &self.from) {
             (None, Peer::Address(from)) => Some(Login { from: Some(*from), to: self.dialed }),
@@ -315,10 +322,9 @@ impl Loss<'_> {
     }
 }
 
-/// The ports that `protect` has found, before the change or else with it.
+/// The SSH ports that `protect` has stored for a host: those before the change, or else those after it, or else port 22.
 fn ssh_ports(before: &PreparedPolicy, after: &PreparedPolicy, host: &str) -> BTreeSet<u16> {
-    let stored =
-        |cluster: &PreparedPolicy| Some(cluster.ssh_of(host).ports).filter(|ports| !ports.is_empty());
+    let stored = |policy: &PreparedPolicy| Some(policy.ssh_of(host).ports).filter(|ports| !ports.is_empty());
     stored(before).or_else(|| stored(after)).unwrap_or_else(|| [SSH_PORT].into())
 }
 

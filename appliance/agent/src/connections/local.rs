@@ -1,4 +1,8 @@
-//! Answers the question about denied connections for this host.
+//! Answers the question of a member about the open connections of this host that the policy denies.
+//!
+//! For a preview, the node lists the connections that a change would deny. For `sever`, it waits until the kernel enforces the stored
+//! policy, and ends the connections that this policy denies. This file does the waiting and limits the load; `denied` evaluates the
+//! connections. An error is a phrase that follows the name of the node, such as "does not have revision 7 yet".
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -48,7 +52,8 @@ impl LocalConnections {
 
         let local = self.clone();
         tokio::spawn(async move {
-            // Nobody waits for a later preview. Severing has an effect, so it has the longer limit of each calculation.
+            // A preview is given up when the asking member stops waiting. Severing has an effect, so it continues until the longer limit
+            // that each calculation has.
             let reply = match search.purpose {
                 Purpose::Sever => local.search(search).await,
                 Purpose::Preview { .. } => {
@@ -61,19 +66,23 @@ impl LocalConnections {
         });
     }
 
+    /// Waits for the policy that the search needs, and then searches.
     pub async fn search(self, search: Search) -> Reply {
         if self.report.borrow().state == EnforcementState::Disabled {
             return Ok(Found::default());
         }
+
         let _permit = SEARCHES.try_acquire().map_err(|_| "is busy with other such questions")?;
         let fresh = self.registry.wait_until_fresh(Freshness::NotOlderThan(search.revision)).await;
         fresh.map_err(|_| format!("does not have revision {} yet", search.revision))?;
+
         let running = RUNNING.lock().await;
         let changes = match &search.purpose {
             Purpose::Preview { objects, delete } => changes::of_request(objects, delete)
                 .map_err(|error| format!("cannot read the change: {error}"))?,
             Purpose::Sever => self.wait_enforced(&search).await.map(|()| Changes::new())?,
         };
+
         // A search without a change is about the stored policy, whatever is on trial.
         let change = if changes.is_empty() {
             ExpandedChange { local: self.registry.local_rules().changes(), ..ExpandedChange::default() }
@@ -88,13 +97,16 @@ impl LocalConnections {
                 .registry
                 .temporary_policy()
                 .map_err(|error| format!("cannot read the policy: {error}"))?;
-            // A late question must not end connections under the unfinished change of another user.
+
+            // If the policy has changed again since the question, another user may be in the middle of a change. Severing under that policy
+            // could end connections that are meant to stay.
             let later = search.revision.saturating_add(1)..=stored.revision.0;
             if matches!(search.purpose, Purpose::Sever)
                 && self.last_change(later, |key| object_key(key).is_some()).is_some()
             {
                 return Err("has ended nothing, because the policy has changed again".to_owned());
             }
+
             let always_open = self.always_open.borrow().clone();
             let protected = protected_interfaces(&self.report.borrow(), &change.changes);
             denied::search(
@@ -127,15 +139,19 @@ impl LocalConnections {
 
     /// Waits until the kernel has the policy of this revision, or a later one.
     pub(crate) async fn wait_reported(&self, revision: u64, time_limit: Duration) -> Result<(), String> {
-        let (mut report, mut needed) = (self.report.clone(), revision);
+        let mut report = self.report.clone();
+        let mut needed = revision;
+
         let reached = async {
             self.registry.wait_until_fresh(Freshness::NotOlderThan(revision)).await.ok()?;
-            // A report does not follow the revisions that have no effect on the kernel.
+
+            // The dataplane does not report a revision that has no effect on the kernel. So wait for the last one that has.
             let (local, reported) = (self.clone(), report.borrow().revision);
             let last = spawn_blocking(move || local.last_change(reported..=revision, is_needed));
             needed = last.await.ok()?.unwrap_or(reported);
             report.wait_for(|report| report.revision >= needed).await.ok().map(drop)
         };
+
         let reached = timeout(time_limit, reached).await.ok().flatten();
         reached.ok_or_else(|| format!("does not enforce revision {needed} yet"))
     }
@@ -149,7 +165,7 @@ impl LocalConnections {
     }
 }
 
-/// The HostEndpoint of each interface in the kernel, unless the change concerns it.
+/// The name of the HostEndpoint that the kernel applies to each interface, by interface. Endpoints in `changes` are left out.
 pub(crate) fn protected_interfaces(report: &NodeReportStatus, changes: &Changes) -> BTreeMap<String, String> {
     let unchanged = report.endpoints.iter().filter(|endpoint| {
         endpoint.kind == Kind::HostEndpoint.name()

@@ -33,7 +33,7 @@ use super::ways_in::Client;
 
 const LIMIT_REACHED: &str = "the check has reached its limit before it has covered all hosts";
 
-/// This host.
+/// The facts about this host that the check needs.
 pub struct LoginHost {
     pub name: String,
     pub interfaces: Interfaces,
@@ -44,7 +44,9 @@ pub struct LoginHost {
 
 /// The policy before or after the change.
 struct Policy<'a> {
+    /// The policy of the whole cluster.
     cluster: &'a PreparedPolicy,
+    /// Its evaluator for this host.
     host: Evaluator,
     /// The network of this host, with the NAT of the policy.
     network: Cow<'a, HostNetwork>,
@@ -54,8 +56,11 @@ struct Policy<'a> {
 #[derive(Default)]
 struct Closed {
     logins: Vec<Login>,
+    /// One sentence for each warning.
     findings: Vec<Message>,
+    /// The hosts that the operator loses besides that of their session.
     other_hosts: BTreeSet<String>,
+    /// Whether the check has reached its limit before it has covered all hosts.
     is_incomplete: bool,
 }
 
@@ -99,6 +104,7 @@ impl LoginHost {
         }
     }
 
+    /// What the change closes, at this host and at the others.
     fn closed_by(
         &self,
         stored: &Arc<PreparedPolicy>,
@@ -109,6 +115,7 @@ impl LoginHost {
         if change.changes.is_empty() {
             return Closed::default();
         }
+
         let states = change.states(stored);
         let mut closed = Closed::default();
         if change.applies_to(&self.name) {
@@ -119,18 +126,20 @@ impl LoginHost {
         closed.is_incomplete = self.check_fleet(&mut fleet, access).is_err();
         fleet.losses.retain(|loss| change.applies_to(loss.ends_at));
 
-        let of_sessions =
+        // A loss at the host of a session is reported only if the more exact check above has found nothing.
+        let session_hosts =
             Vec::from_iter(access.sessions.iter().map(|session| self.host_of(&fleet, session.local)));
-        let (own, others): (Vec<_>, Vec<_>) =
-            fleet.losses.into_iter().partition(|loss| of_sessions.contains(&loss.host));
+        let (at_session_host, others): (Vec<_>, Vec<_>) =
+            fleet.losses.into_iter().partition(|loss| session_hosts.contains(&loss.host));
         if closed.findings.is_empty() {
-            closed.add(&own);
+            closed.add(&at_session_host);
         }
         closed.add(&others);
         closed.other_hosts.extend(others.iter().filter_map(|loss| loss.host).map(str::to_owned));
         closed
     }
 
+    /// The logins and tunnels that the change closes at this host.
     fn closed_here(&self, states: &States, changes: &Changes, access: &Access) -> Closed {
         let logins = self.logins(access).into_iter();
         let logins = Vec::from_iter(logins.filter_map(|login| Some((self.packet(&login, access)?, login))));
@@ -156,6 +165,7 @@ impl LoginHost {
         closed
     }
 
+    /// Checks the operator's tunnels and logins across the cluster. `fleet` collects the losses.
     fn check_fleet<'a>(&'a self, fleet: &mut Fleet<'a>, access: &'a Access) -> Result<(), Incomplete> {
         // Of several peers, it is not known which one is the operator.
         let peers = BTreeSet::from_iter(access.tunnels.iter().filter_map(|opening| opening.peer));
@@ -186,10 +196,12 @@ impl LoginHost {
         Ok(())
     }
 
+    /// The member that has the address of this server.
     fn host_of<'a>(&'a self, fleet: &Fleet<'a>, server: SocketAddr) -> Option<&'a str> {
         if self.owner(server.ip()).is_some() { Some(&self.name) } else { fleet.owner(server.ip()) }
     }
 
+    /// The addresses in the packets that the check can have evaluated.
     fn checked_addresses(&self, stored: &PreparedPolicy, access: &Access) -> BTreeSet<IpAddr> {
         let mut addresses = BTreeSet::new();
         for login in self.logins(access) {
@@ -210,7 +222,8 @@ impl LoginHost {
         addresses
     }
 
-    /// The logins like the sessions if there are any, and otherwise those at the ports of this host's SSH server.
+    /// The logins to check: one with the addresses of each remote session. Without such a session, they are the logins of any client at
+    /// each address and SSH port of this host.
     fn logins(&self, access: &Access) -> BTreeSet<Login> {
         let remote = access.sessions.iter().filter(|session| !session.is_internal());
         let mut logins: BTreeSet<Login> =
@@ -227,7 +240,7 @@ impl LoginHost {
         logins
     }
 
-    /// Prepares a policy for packets on these paths. `protected` has the endpoints that the kernel knows.
+    /// Builds the evaluator of this host for packets on these paths. `protected` has the endpoints that the kernel knows, by interface.
     fn policy<'a>(
         &'a self,
         cluster: &'a PreparedPolicy,
@@ -292,11 +305,11 @@ impl LoginHost {
     /// The first packet of a login. `None` if the session is on another host.
     fn packet(&self, login: &Login, access: &Access) -> Option<Packet> {
         let client = SocketAddr::new(client_of(login), CLIENT_PORT);
-        let of_server = self.owner(login.to.ip())?;
+        let server_interface = self.owner(login.to.ip())?;
 
         // A forward can lead to an address of another interface than the one at which the packet arrives.
         let dialed = access.dialed.get(login).copied().unwrap_or(login.to);
-        let owner = self.owner(dialed.ip()).unwrap_or(of_server);
+        let owner = self.owner(dialed.ip()).unwrap_or(server_interface);
         let path = Path::In { from: self.arriving(&Login { to: dialed, ..*login }, owner).to_owned() };
 
         let mut packet = Packet::new(path, TCP, client, dialed);
@@ -347,12 +360,13 @@ impl Policy<'_> {
         request.verdict == Verdict::Allow && matches!(reason, Some(Reason::Rule | Reason::Failsafe))
     }
 
-    /// Why the packet does not reach the server that it has reached `before`. `None` if it does.
+    /// Why the packet does not reach the server that it reaches under the policy `before`. `None` if it does.
     fn obstacle(&self, before: &Policy<'_>, packet: &Packet) -> Option<Message> {
         let server = packet.final_destination();
         let mut packet = packet.clone();
 
-        // The translation in the packet comes from conntrack, which also knows the NAT rules that the node cannot read.
+        // The translation in the packet comes from conntrack, which also knows the NAT rules that the node cannot read. So it is replaced
+        // only if the change translates the packet differently.
         let translation = self.translation(&packet);
         if translation != before.translation(&packet) {
             packet.translated_to = translation.map(|(to, _)| to);

@@ -1,4 +1,5 @@
-//! What `ctl` and the kernel tell about the way on which the operator has logged in.
+//! Describes how the operator is logged in at this host: their SSH sessions, and the tunnels and port forwards that carry these sessions.
+//! `ctl` names the sessions, and the kernel knows the rest. `login` checks whether a change closes this access.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,14 +23,14 @@ pub struct Access {
     pub ssh_ports: Vec<u16>,
     /// The first packets of the tunnels that carry the sessions.
     pub tunnels: Vec<Opening>,
-    /// The destinations that the clients of the sessions have dialed, if this host has translated them.
+    /// For a session that a port forward of this host has translated: the destination to which its client has connected.
     pub dialed: BTreeMap<Login, SocketAddr>,
     /// The address of the request, if it comes from another machine.
     pub caller: Option<IpAddr>,
 }
 
 impl Access {
-    /// Adds the tunnels and the translations of the sessions. `network` must have our own NAT. The call blocks.
+    /// Fills in `tunnels` and `dialed`. `network` must include the NAT of our own policy. The call blocks.
     pub fn ask_kernel(&mut self, tun_ports: &TunPorts, network: &HostNetwork) -> io::Result<()> {
         self.tunnels = tunnel::openings(&self.sessions, tun_ports, network);
 

@@ -1,4 +1,5 @@
-//! The question about denied connections, and the answer of one node.
+//! The messages with which a member asks the nodes for their *denied connections*: those that are open, but that the policy would not let
+//! open again. A [`Search`] lists them for a preview, or ends them for `sever`.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -57,7 +58,7 @@ pub struct Found {
     pub count: usize,
     /// Some of them: those of the operator first, then the most frequent ones.
     pub examples: Vec<Example>,
-    /// Why there can be more.
+    /// Why the node may have missed some connections.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
     /// The flows of the denied connections, for a plan. Older nodes send none.
@@ -71,9 +72,9 @@ pub struct Found {
 /// The denied connections of one client to one port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct OpenFlow {
-    /// They can be SSH sessions of the operator.
+    /// Whether the connections can be SSH sessions of the operator.
     pub is_yours: bool,
-    /// Whether the policy allows them before the change.
+    /// Whether the policy allows the connections before the change.
     pub was_allowed: bool,
     pub direction: Direction,
     pub key: Key,
@@ -90,7 +91,8 @@ impl Purpose {
 }
 
 impl Operator {
-    /// Whether a TCP connection can be an SSH session of the operator, to any host. Without a session, its port is not known.
+    /// Whether a TCP connection can be an SSH session of the operator, to any host. That is so if it has the client address and the server
+    /// port of a known session. Each connection from the address of the request counts too, because the port of SSH is not known then.
     pub(crate) fn owns(&self, client: SocketAddr, server: SocketAddr) -> bool {
         let is_like_session =
             |(own, ssh): (SocketAddr, SocketAddr)| own.ip() == client.ip() && ssh.port() == server.port();
@@ -99,7 +101,7 @@ impl Operator {
     }
 }
 
-/// The flow of a connection. All its connections get the same decision.
+/// The key of a connection's *flow*: all connections from one client to one port of one server. They all get the same decision.
 pub(crate) fn flow_key(connection: &Connection) -> Key {
     let message = connection.message();
     let port = message.icmp.map_or(message.port, |icmp| icmp.r#type.into());

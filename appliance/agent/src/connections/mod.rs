@@ -1,11 +1,11 @@
-//! The open connections that a policy denies: those that could not be opened again.
+//! What a change of policy does to connections: to those that are open, and to the next login of the operator.
 //!
-//! A host accepts the packets of an open connection under any policy. `ctl diff --impact` lists such connections before a change,
-//! and `--sever` ends them after it. The member with the request sends one of the [`messages`] to all nodes. On each of them,
-//! [`local`] waits for the policy, and [`denied`] evaluates the connections of the kernel.
+//! A host accepts the packets of an open connection under any policy. A *denied connection* is one that could not be opened again. `ctl
+//! diff --impact` lists such connections before a change, and `--sever` ends them after it. The member with the request sends one of the
+//! [`messages`] to all nodes. On each of them, [`local`] waits for the policy, and [`denied`] evaluates the connections of the kernel.
 //!
-//! [`login`] finds out whether a change cuts off its author, whose SSH session can depend on a [`tunnel`]. It asks `fleet_logins`
-//! about the other hosts, which the author reaches on one of several `ways_in`. `login_cause` says why a login fails.
+//! [`login`] finds out whether a change cuts off its author, whose SSH session can depend on a [`tunnel`]. It asks `fleet_logins` about the
+//! other hosts, which the author reaches on one of several `ways_in`. `login_cause` says why a login fails.
 
 pub mod after_repair;
 pub mod blocked;

@@ -1,7 +1,11 @@
-//! The tunnels that carry SSH sessions, and the packets with which they would connect again.
+//! Finds the VPN tunnels that carry the operator's SSH sessions, and the packets with which these tunnels would connect again. A change
+//! that denies such a packet can lock the operator out, even if it leaves SSH open.
 //!
-//! The kernel or `ctl` names the ports of a tunnel. Conntrack has its outer addresses, and knows which end has opened it. Only
-//! a tunnel of the kernel tells which of its peers has the session, so all peers of a tun device count. All calls block.
+//! An *opening* is such a first packet, for example `51820/udp from 192.0.2.7` for WireGuard. It is an *outer* packet: one that carries the
+//! tunnel, and does not pass through it.
+//!
+//! The kernel or `ctl` names the ports of a tunnel. Conntrack has its outer addresses, and knows which end has opened it. Only a tunnel of
+//! the kernel tells which of its peers has the session, so all peers of a tun device count. All calls block.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -27,8 +31,8 @@ pub struct Opening {
     pub packet: Packet,
     /// The outer address of the other end. `None` if the packet is that of a client anywhere.
     pub peer: Option<IpAddr>,
-    /// Whether the packet comes from the peer, although this host has opened the present flow. Without a handshake, that
-    /// is the end which happens to send first, so the next time it can be the peer.
+    /// Whether the packet comes from the peer, although this host has opened the present flow. In a protocol without a handshake, the end
+    /// that happens to send first opens the flow, so the next time it can be the peer.
     pub is_reversed: bool,
 }
 
@@ -57,8 +61,8 @@ pub fn peers(sessions: &[TcpConnection], tun_ports: &TunPorts) -> BTreeMap<IpAdd
     peers
 }
 
-/// The peers that open a tunnel. A block lets replies pass, so the servers that a program such as tailscaled contacts do not
-/// count. The only peer of a tunnel does, because either end can open it the next time.
+/// The peers whose block would stop a tunnel: those that open it. A block lets replies pass, so the servers that a program such as
+/// tailscaled contacts do not count. The only peer of a tunnel always counts, because either end can open it the next time.
 fn clients(openings: &[Opening]) -> BTreeSet<IpAddr> {
     let all: BTreeSet<IpAddr> = openings.iter().filter_map(|opening| opening.peer).collect();
     let incoming = openings.iter().filter(|opening| !opening.packet.path.begins_here());
@@ -95,6 +99,7 @@ impl Tunnel {
         tunnels
     }
 
+    /// The openings of the tunnel's flows in conntrack, or assumed ones if it has no flow.
     fn openings(&self, network: &HostNetwork) -> Vec<Opening> {
         let mut openings = Vec::new();
         let listed = Connections::open().and_then(|mut kernel| {
@@ -112,7 +117,7 @@ impl Tunnel {
         if openings.is_empty() { self.assumed_openings(network) } else { openings }
     }
 
-    /// The result is empty if the flow does not belong to this tunnel.
+    /// The openings of one flow in conntrack. The result is empty if the flow does not belong to this tunnel.
     fn openings_of_flow(&self, flow: &Connection, network: &HostNetwork) -> Vec<Opening> {
         let Connection { client, server, final_server, .. } = *flow;
         let protocol = flow.message().protocol;
@@ -140,8 +145,8 @@ impl Tunnel {
         openings
     }
 
-    /// Without a flow, a known peer needs both directions, as VXLAN does, whose packets are never replies. Otherwise this host
-    /// counts as the server of any client.
+    /// The openings of a tunnel that has no flow in conntrack. With a known peer, the tunnel needs both directions, as VXLAN does, whose
+    /// packets are never replies. Without one, this host counts as the server of any client.
     fn assumed_openings(&self, network: &HostNetwork) -> Vec<Opening> {
         let mut openings = Vec::new();
         for (owner, address) in network.links() {

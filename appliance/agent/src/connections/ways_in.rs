@@ -1,7 +1,11 @@
-//! The ways on which the operator can reach a server in the cluster.
+//! Lists the ways on which the operator can reach a server in the cluster, for the check against a lock-out in `fleet_logins`.
 //!
-//! The node sees only the operator's present session. For another server, it ranks the possible ways by the networks of the hosts. The
-//! most likely ways that work before a change count as the operator's, so closing a way that nobody needs raises no alarm.
+//! A *way* is a source address, the first host that gets the packet, and the destinations that the operator *dials*, which are those before
+//! NAT. For example, the operator can reach SSH on a database host directly, at port 2222 of a gateway that forwards it, or from the host
+//! of their session as a jump host.
+//!
+//! The node sees only the operator's present session. For another server, it ranks the possible ways by the networks of the hosts. The most
+//! likely ways that work before a change count as the operator's, so closing a way that nobody needs causes no warning.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -16,7 +20,7 @@ use appliance_resources::rule::domain::AddressNames;
 
 use super::tunnel::any_client;
 
-/// The operator.
+/// The operator, as the client of a connection.
 #[derive(Clone)]
 pub(super) struct Client {
     pub(super) address: IpAddr,
@@ -40,6 +44,7 @@ pub(super) struct Server<'a> {
     pub(super) ports: BTreeSet<u16>,
 }
 
+/// One way from the operator to a server.
 pub(super) struct Way<'a> {
     pub(super) rank: Rank,
     pub(super) from: Peer,
@@ -49,28 +54,32 @@ pub(super) struct Way<'a> {
     pub(super) dialed: Vec<SocketAddr>,
 }
 
-/// The most likely way is the first.
+/// How likely it is that the operator uses a way. The most likely rank is the first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Rank {
+    /// The client is on a link of the server.
     SameLink,
     /// Another member routes or forwards the connection.
     Gateway,
     /// The server sees the address of the operator's site, or the outer address of their tunnel.
     Outside,
+    /// The server has a route to the client.
     Routed,
     /// The host of the server redirects another port.
     Redirect,
+    /// The operator logs in from the host of their session.
     Jump,
     /// The operator probably has no route to the server.
     Unrouted,
 }
 
-/// The networks of the cluster before a change.
+/// Finds ways in the networks of the cluster before a change.
 pub(super) struct Ways<'a> {
-    cluster: &'a PreparedPolicy,
+    policy: &'a PreparedPolicy,
     gateways: Vec<Gateway<'a>>,
 }
 
+/// A member that can route or forward connections.
 struct Gateway<'a> {
     host: &'a str,
     network: &'a HostNetwork,
@@ -86,18 +95,18 @@ impl Client {
 }
 
 impl<'a> Ways<'a> {
-    pub(super) fn new(cluster: &'a PreparedPolicy) -> Ways<'a> {
-        let gateways = cluster.gateways().map(|(host, network)| Gateway {
+    pub(super) fn new(policy: &'a PreparedPolicy) -> Ways<'a> {
+        let gateways = policy.gateways().map(|(host, network)| Gateway {
             host,
             network,
             published: network.without_own_nat().published().collect(),
         });
-        Ways { cluster, gateways: gateways.collect() }
+        Ways { policy, gateways: gateways.collect() }
     }
 
     /// All ways, sorted by rank.
     pub(super) fn between(&self, client: &Client, server: &Server<'a>) -> Vec<Way<'a>> {
-        let network = server.host.and_then(|host| self.cluster.network(host));
+        let network = server.host.and_then(|host| self.policy.network(host));
         let direct = |rank, source| Way {
             rank,
             from: Peer::Address(source),
@@ -134,8 +143,8 @@ impl<'a> Ways<'a> {
         }
         let (Some(Peer::Node(own)), Some(host)) = (&client.jump_host, server.host) else { return Vec::new() };
 
-        match self.cluster.visibility(own) {
-            site @ Visibility::Translated(_) if !site.is_known_to(&self.cluster.visibility(host)) => {
+        match self.policy.visibility(own) {
+            site @ Visibility::Translated(_) if !site.is_known_to(&self.policy.visibility(host)) => {
                 site.addresses()
             }
             _ => Vec::new(),
@@ -168,8 +177,14 @@ impl<'a> Gateway<'a> {
         })
     }
 
-    /// One way for each address and port that can lead to the server. It is not known which of them the operator dials.
-    fn forwards(&self, client: IpAddr, server: &Server<'_>, of_server: Option<&HostNetwork>) -> Vec<Way<'a>> {
+    /// The ways through the port forwards and published ports of this gateway: one for each address and port that can lead to the server.
+    /// It is not known which of them the operator dials.
+    fn forwards(
+        &self,
+        client: IpAddr,
+        server: &Server<'_>,
+        server_network: Option<&HostNetwork>,
+    ) -> Vec<Way<'a>> {
         let is_server = server.host == Some(self.host);
         let rank = if is_server { Rank::Redirect } else { Rank::Gateway };
         let is_target =
@@ -183,7 +198,7 @@ impl<'a> Gateway<'a> {
         }
 
         // The server can redirect the connection once more, from any of its addresses.
-        let redirecting = of_server.filter(|_| !is_server);
+        let redirecting = server_network.filter(|_| !is_server);
         let redirects = redirecting.iter().flat_map(|network| &network.own_nat).filter_map(Nat::forward);
         let redirected = BTreeSet::from_iter(redirects.flat_map(|redirect| redirect.ports_to(&server.ports)));
 
@@ -208,7 +223,7 @@ impl<'a> Gateway<'a> {
         ways
     }
 
-    /// The ways to a port at `only` one address, or else at each address that the client would dial.
+    /// The ways to a port of this gateway: at the address `only`, or without one at each address that the client would dial.
     fn ways_at(&self, rank: Rank, client: IpAddr, only: Option<IpAddr>, port: u16) -> Vec<Way<'a>> {
         let addresses = match only {
             Some(address) => vec![address],
@@ -224,8 +239,9 @@ impl<'a> Gateway<'a> {
         facing(Some(self.network), &addresses, client).into_iter().map(way).collect()
     }
 
-    /// Stand-ins for the clients that a forward hides, if the server has `seen` the address of this gateway. The operator can be in any
-    /// of its networks, and a narrower network lacks at least one end of the wider one.
+    /// Sample addresses for an operator whose real address is unknown, because a forward has replaced it with `seen`, an address of this
+    /// gateway. The operator can be in any network that the forward admits. The samples are the first and the last address of each network,
+    /// because a change that narrows the network excludes at least one of them.
     fn hidden_clients(&self, nat: &Nat, forward: &PortForward, seen: IpAddr) -> BTreeSet<IpAddr> {
         let Some(leaving) = self.network.interface_with(seen) else { return BTreeSet::new() };
 
@@ -259,6 +275,7 @@ impl Server<'_> {
         self.addresses.contains(&destination.ip()) && self.ports.contains(&destination.port())
     }
 
+    /// Each port of the server at each of these addresses.
     fn at(&self, addresses: &[IpAddr]) -> Vec<SocketAddr> {
         addresses
             .iter()
@@ -267,6 +284,7 @@ impl Server<'_> {
     }
 }
 
+/// The rank of the way without a gateway. `network` is that of the server.
 fn direct_rank(network: Option<&HostNetwork>, client: &Client, server: &Server<'_>) -> Rank {
     let addresses = facing(None, &server.addresses, client.address);
     let is_private = client.uses_internet && !addresses.into_iter().any(is_public);

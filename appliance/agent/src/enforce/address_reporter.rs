@@ -27,7 +27,7 @@ use appliance_resources::{
 use appliance_storage::{Fatal, Key, Op, Reader};
 use tokio::sync::watch;
 
-/// From a change to its write, and so between two writes: a host writes at most 12 times in a minute. An address that is missing
+/// The time from a change to its write, and so between two writes: a host writes at most 12 times in a minute. An address that is missing
 /// for a shorter time causes no write.
 const WRITE_PAUSE: Duration = Duration::from_secs(5);
 
@@ -40,7 +40,7 @@ const ALARM: &str = "addresses";
 /// The reason in the author of each write.
 const REASON: &str = "addresses of a host";
 
-/// Runs until it is aborted. A host that does not report only deletes what it has reported before.
+/// Runs until it is aborted. If reporting is switched off, it only deletes the record of an earlier run, and returns.
 pub async fn run(cluster: ClusterHandle, is_enabled: bool, enforced: watch::Receiver<NodeReportStatus>) {
     if !is_enabled {
         while let Err(error) = report(&cluster, |_| Ok(InterfaceAddresses::default())).await {
@@ -49,6 +49,7 @@ pub async fn run(cluster: ClusterHandle, is_enabled: bool, enforced: watch::Rece
         }
         return;
     }
+
     match Monitor::open().and_then(|mut monitor| Ok((monitor.first()?, monitor))) {
         Ok((first, monitor)) => {
             let (sender, interfaces) = watch::channel(first);
@@ -67,42 +68,46 @@ async fn follow(
     mut interfaces: watch::Receiver<Option<Interfaces>>,
     mut enforced: watch::Receiver<NodeReportStatus>,
 ) {
-    // A report before both are known could lack addresses.
+    // A report could lack addresses until both the interfaces and the enforced endpoints are known.
     drop(interfaces.wait_for(Option::is_some).await);
     drop(enforced.wait_for(|status| status.state != EnforcementState::WaitingForSync).await);
-    let mut own = cluster.records.watch(records::member_key(cluster.member));
+
+    let mut own_member = cluster.records.watch(records::member_key(cluster.member));
     let mut endpoints = cluster.records.watch(Key::from(ResourceKey::prefix(Kind::HostEndpoint, None)));
     let mut trial = cluster.records.watch(Key::from(records::OPEN_TRIAL));
-    let mut silent = SilentEndpoints::default();
+    let mut addressless = AddresslessEndpoints::default();
     loop {
         let current = interfaces.borrow_and_update().clone().unwrap_or_default();
         let protected = enforced.borrow().endpoints.clone();
-        match report(cluster, |reader| wanted(reader, &cluster.node_name, &current, &protected, &mut silent))
-            .await
-        {
+        let node = &cluster.node_name;
+        let wanted = |reader: &Reader| needed_addresses(reader, node, &current, &protected, &mut addressless);
+
+        match report(cluster, wanted).await {
             Ok(()) => tokio::select! {
                 () = endpoints.changed(CHECK_INTERVAL) => {}
-                // A trial can be as short as the pause.
+                // The addresses for a trial are written without a pause, because a trial can be as short as that pause.
                 () = trial.changed(CHECK_INTERVAL) => continue,
                 // A restriction can begin and end without a restart of this node.
-                () = own.changed(CHECK_INTERVAL) => {}
+                () = own_member.changed(CHECK_INTERVAL) => {}
                 Ok(()) = interfaces.changed() => {}
-                () = other_interfaces(&mut enforced, &protected) => {}
+                () = until_interfaces_change(&mut enforced, &protected) => {}
             },
             Err(error) => {
                 tracing::debug!("cannot report the addresses of this host, will try again: {error}");
             }
         }
-        // Other hosts may have rules for the first endpoint already, and deny its connections until they know its addresses.
+
+        // Pause before the next write. The first endpoint of this host ends the pause: other hosts may have rules for it already, and
+        // deny its connections until they know its addresses.
         tokio::select! {
             () = trial.changed(WRITE_PAUSE) => {}
-            () = other_interfaces(&mut enforced, &protected), if protected.is_empty() => {}
+            () = until_interfaces_change(&mut enforced, &protected), if protected.is_empty() => {}
         }
     }
 }
 
 /// Waits until an endpoint applies to other interfaces than in `known`.
-async fn other_interfaces(enforced: &mut watch::Receiver<NodeReportStatus>, known: &[EndpointReport]) {
+async fn until_interfaces_change(enforced: &mut watch::Receiver<NodeReportStatus>, known: &[EndpointReport]) {
     let differs = |status: &NodeReportStatus| {
         !status
             .endpoints
@@ -147,6 +152,7 @@ fn change(
         (wanted, Some(own)) if own.restricted => wanted.only(&own.seen),
         (wanted, _) => wanted,
     };
+
     // Other hosts ignore a record that they cannot read, so this one may replace it.
     let old = cluster.records.reader().get(&key)?;
     let old: Option<AddressRecord> = old.map(|old| records::decode(&old.value).unwrap_or_default());
@@ -158,21 +164,27 @@ fn change(
     })
 }
 
-/// The addresses that the endpoints of this host need. The name in an endpoint stands for all interfaces that the endpoint protects.
-fn wanted(
+/// The addresses to report, by the interface name in each endpoint without `expectedIPs`. That name stands for all interfaces that the
+/// endpoint protects.
+fn needed_addresses(
     reader: &Reader,
     node: &str,
     interfaces: &Interfaces,
     protected: &[EndpointReport],
-    silent: &mut SilentEndpoints,
+    addressless: &mut AddresslessEndpoints,
 ) -> Result<InterfaceAddresses, Fatal> {
-    let mut silent = silent.read(reader, node)?;
-    let tried = silent_on_trial(reader, node)?;
-    let named: BTreeSet<&str> =
-        silent.values().chain(tried.values()).map(|endpoint| endpoint.spec.interface_name.as_str()).collect();
+    let mut endpoints = addressless.read(reader, node)?;
+    let tried = addressless_on_trial(reader, node)?;
+    let named: BTreeSet<&str> = endpoints
+        .values()
+        .chain(tried.values())
+        .map(|endpoint| endpoint.spec.interface_name.as_str())
+        .collect();
     if named.is_empty() {
         return Ok(InterfaceAddresses::default());
     }
+
+    // Take the interfaces that the endpoints name.
     let settings = settings(reader, node)?;
     let is_host_interface = |name: &str| {
         let prefixes = &settings.settings.workload_prefixes;
@@ -182,9 +194,11 @@ fn wanted(
     let reported = interfaces.iter().filter(|(name, _)| is_wanted(name) && is_host_interface(name));
     let mut reported: BTreeMap<_, _> =
         reported.map(|(name, interface)| (name.clone(), interface.addresses.clone())).collect();
-    silent.extend(tried);
+
+    // Add those to which the kernel applies an endpoint, for example after a rename.
+    endpoints.extend(tried);
     for endpoint in protected.iter().filter(|endpoint| endpoint.kind == Kind::HostEndpoint.name()) {
-        let Some(HostEndpoint { spec, .. }) = silent.get(&endpoint.name) else { continue };
+        let Some(HostEndpoint { spec, .. }) = endpoints.get(&endpoint.name) else { continue };
         let addresses = endpoint
             .interfaces
             .iter()
@@ -192,15 +206,16 @@ fn wanted(
             .flat_map(|interface| &interface.addresses);
         reported.entry(spec.interface_name.clone()).or_default().extend(addresses);
     }
-    let internal = internal_addresses(reader, &silent, interfaces)?;
+
+    let internal = internal_addresses(reader, &endpoints, interfaces)?;
     for addresses in reported.values_mut() {
         addresses.retain(|address| !internal.contains(address));
     }
     Ok(reported.into())
 }
 
-/// The addresses of guest bridges that are not the identity of a protected host. An endpoint of an older `protect` keeps them,
-/// because an upgrade must not close anything.
+/// The addresses of the bridges for containers and virtual machines, which are not reported because they do not identify the host. The
+/// result is empty for the endpoint of an older `protect`: it keeps these addresses, because an upgrade must not close anything.
 fn internal_addresses(
     reader: &Reader,
     endpoints: &BTreeMap<String, HostEndpoint>,
@@ -209,12 +224,15 @@ fn internal_addresses(
     let Some(scope) = endpoints.values().filter_map(Scope::of).find(|scope| scope.filters_guests) else {
         return Ok(BTreeSet::new());
     };
+
     let has_endpoint = |name: &str| endpoints.values().any(|endpoint| endpoint.spec.interface_name == name);
     let bridges = interfaces.iter().filter(|(name, _)| scope.bridge(name).is_some() && !has_endpoint(name));
     let mut nets: Vec<_> = bridges.flat_map(|(_, bridge)| bridge.networks.clone()).collect();
     if nets.is_empty() {
         return Ok(BTreeSet::new());
     }
+
+    // A member that is a guest on a bridge knows this host by the address of that bridge, so that address is not internal.
     let (_, members) = reader.list_again(&[Key::from(records::MEMBERS)], |_| true, |_| None)?;
     for member in members.iter().filter_map(|record| records::decode::<MemberRecord>(&record.value).ok()) {
         let mut addresses = member.seen.clone();
@@ -226,9 +244,9 @@ fn internal_addresses(
     Ok(nets.iter().map(|net| net.addr()).collect())
 }
 
-/// The endpoints of this host without `expectedIPs` in the open trial, by name. Without their addresses, the other
-/// hosts would try other rules than they enforce after the confirmation.
-fn silent_on_trial(reader: &Reader, node: &str) -> Result<BTreeMap<String, HostEndpoint>, Fatal> {
+/// The endpoints of this host without `expectedIPs` in the open trial, by name. Their addresses are reported too, so that the other hosts
+/// try the same rules that they enforce after the confirmation.
+fn addressless_on_trial(reader: &Reader, node: &str) -> Result<BTreeMap<String, HostEndpoint>, Fatal> {
     let Some(open) = open_trial::read(reader)? else { return Ok(BTreeMap::new()) };
     let trial: Option<Trial> =
         reader.get(&open.value.object())?.and_then(|record| serde_json::from_slice(&record.value).ok());
@@ -247,12 +265,12 @@ fn silent_on_trial(reader: &Reader, node: &str) -> Result<BTreeMap<String, HostE
 
 /// The endpoints of this host without `expectedIPs`. A cluster can have 100,000 others, so only the changed ones are read.
 #[derive(Default)]
-struct SilentEndpoints {
+struct AddresslessEndpoints {
     position: Position,
     known: BTreeMap<Key, HostEndpoint>,
 }
 
-impl SilentEndpoints {
+impl AddresslessEndpoints {
     /// The endpoints by name.
     fn read(&mut self, reader: &Reader, node: &str) -> Result<BTreeMap<String, HostEndpoint>, Fatal> {
         let (position, keys) = changed_keys(reader, &[Kind::HostEndpoint], self.position, self.known.keys());
@@ -272,6 +290,7 @@ impl SilentEndpoints {
     }
 }
 
+/// The effective settings of this host.
 fn settings(reader: &Reader, node: &str) -> Result<NodeSettings, Fatal> {
     let configurations = configurations(reader, node)?;
     let configurations = configurations
@@ -284,7 +303,7 @@ fn settings(reader: &Reader, node: &str) -> Result<NodeSettings, Fatal> {
     Ok(effective_settings(&configurations, node, &labels))
 }
 
-/// The readable ones, without those for single other hosts.
+/// The FelixConfigurations that can apply to this host. Unreadable ones are left out.
 fn configurations(reader: &Reader, node: &str) -> Result<Vec<FelixConfiguration>, Fatal> {
     let prefix = Key::from(ResourceKey::prefix(Kind::FelixConfiguration, None));
     let may_apply = |key: &Key| !records::id_of(key).is_some_and(|name| is_for_other_node(name, node));
@@ -336,12 +355,14 @@ mod tests {
     async fn host_reports_what_its_endpoints_need() {
         let local = cluster().await;
         let endpoint = |name, spec| local.put("HostEndpoint", name, spec);
-        let (mut silent, reader) = (SilentEndpoints::default(), local.cluster.records.reader());
+        let (mut addressless, reader) = (AddresslessEndpoints::default(), local.cluster.records.reader());
         // Reports, and returns what all hosts know then, and the revision of the store.
         let mut reported = async |interfaces: &Interfaces| -> (Value, Revision) {
-            report(&local.cluster, |reader| wanted(reader, "n1", interfaces, &[], &mut silent))
-                .await
-                .expect("reported");
+            report(&local.cluster, |reader| {
+                needed_addresses(reader, "n1", interfaces, &[], &mut addressless)
+            })
+            .await
+            .expect("reported");
             (json!(reported_addresses::all(reader).expect("read")), reader.revision())
         };
         let before = interfaces("10.0.0.1");

@@ -33,10 +33,12 @@ pub(super) struct AppliedChanges {
     edits: VecDeque<Change>,
     /// Changes of bans and of large lists, which the history can forget at any time.
     refreshes: VecDeque<Change>,
+    /// How the host was protected, so that `cluster resume` can put that protection back.
     pub(super) protection: Option<KeptProtection>,
-    /// Whether the loss was found. Later, the history may be too short to prove it.
+    /// Whether the guard has found that the store lacks these changes. This is remembered, because the history may later be too short to
+    /// prove it.
     pub(super) is_lost: bool,
-    /// Set if the last changes are timed bans, of which the disk needs no record. It is the last revision before them.
+    /// The last revision before the newest changes, if those are only timed bans. The disk needs no record of such bans.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) deferred_after: Option<u64>,
     /// Counts the changes of this process that must survive a power cut. The recorder writes to the disk when the number changes.
@@ -44,6 +46,7 @@ pub(super) struct AppliedChanges {
     pub(super) durable_changes: u64,
 }
 
+/// One revision of the store that this host has enforced.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Change {
     pub(super) revision: u64,
@@ -69,7 +72,8 @@ impl AppliedChanges {
         AppliedChanges { cluster: cluster.to_owned(), ..AppliedChanges::default() }
     }
 
-    /// For rules in the kernel of which there is no record. `cluster resume` identifies them by the time.
+    /// The record for rules in the kernel whose origin is unknown. It has one change with the present time, by which `cluster resume`
+    /// identifies the rules.
     pub(super) fn unknown(now: Time) -> AppliedChanges {
         let change = Change { revision: 0, time: now.0 * 1_000 };
         AppliedChanges { edits: [change].into(), ..AppliedChanges::default() }
@@ -80,7 +84,7 @@ impl AppliedChanges {
         self.cluster != other.cluster || self.last_revision() < other.last_revision()
     }
 
-    /// The same without the last timed bans of the other record.
+    /// Like `lacks`, but ignores the timed bans at the end of the other record.
     pub(super) fn lacks_durable(&self, other: &AppliedChanges) -> bool {
         self.cluster != other.cluster
             || self.last_revision() < other.deferred_after.unwrap_or(other.last_revision())

@@ -112,7 +112,8 @@ pub struct EnforcerContext<'a> {
     pub removed: bool,
     pub reports: &'a NodeReports,
     pub alarms: &'a Alarms,
-    pub policy: &'a LocalTracer,
+    /// Passes the commands of live traces to the dataplane.
+    pub tracer: &'a LocalTracer,
     /// Receives the addresses of DNS names.
     pub dns: Names,
     /// The errors of the saves for the next boot.
@@ -142,7 +143,8 @@ pub struct LastRulesetGuard {
 }
 
 impl LastRulesetGuard {
-    /// Stops this, and returns the table that it has found. A transaction that has started is completed or has no effect.
+    /// Stops the guard, and returns the table that it has found in the kernel. A transaction that has started is completed or has no
+    /// effect.
     pub async fn release(self) -> Option<Listing> {
         drop(self.release);
         self.task?.await.ok()?
@@ -209,8 +211,8 @@ impl Enforcer {
         matches!(restored, Ok(Restored::MissingTable | Restored::EmptyTable))
     }
 
-    /// Refuses to form a new cluster on a host that already enforces policy, whose data volume is probably not mounted. The guard would
-    /// keep the host closed, but the node would write its changes below the mount point, where they are hidden later.
+    /// Refuses to form a new cluster on a host that already enforces policy, whose data volume is probably not mounted. The history guard
+    /// would keep the host closed, but the node would write its changes below the mount point, where they are hidden later.
     pub async fn check_not_enforcing(settings: EnforcerSettings<'_>) -> Result<(), EnforcerError> {
         if !settings.enforce {
             return Ok(());
@@ -220,6 +222,7 @@ impl Enforcer {
         if filtered.is_empty() {
             return Ok(());
         }
+
         let mut endpoints: Vec<String> = filtered.into_iter().collect();
         if let Some(more) = endpoints.len().checked_sub(LISTED_ENDPOINTS_MAX).filter(|more| *more > 0) {
             endpoints.truncate(LISTED_ENDPOINTS_MAX);
@@ -254,7 +257,7 @@ impl Enforcer {
         }
     }
 
-    /// Lets a gateway whose node cannot start forward what its last ruleset translates.
+    /// Switches on the IP forwarding that the NAT of the last ruleset needs. So a gateway keeps working although its node cannot start.
     pub async fn forward_for_last_ruleset(settings: EnforcerSettings<'_>) {
         if settings.enforce && settings.data_dir.join(layout::DATAPLANE).exists() {
             reconciler::forward_for_last_ruleset(Options {
@@ -272,6 +275,7 @@ impl Enforcer {
         let (packet_sender, first_packets) = mpsc::channel(traffic::FIRST_PACKETS_MAX);
         let lost = LostPolicies::new(context.data_dir.path());
         let lost_rules = start_loss_reporter(context, registry, lost.clone(), tasks);
+
         let (enforcement, traffic) = if context.settings.enforce {
             let local = LocalConnections {
                 registry: registry.clone(),
@@ -280,8 +284,8 @@ impl Enforcer {
                 report: report.clone(),
                 dns: context.dns.clone(),
             };
-            let (names, file) =
-                (watch::Sender::default(), context.data_dir.join(layout::DATAPLANE).join(layout::TRAFFIC));
+            let names = watch::Sender::default();
+            let file = context.data_dir.join(layout::DATAPLANE).join(layout::TRAFFIC);
             let traffic = Traffic::open(
                 context.settings.traffic,
                 file,
@@ -289,6 +293,7 @@ impl Enforcer {
                 names.subscribe(),
                 context.kernel.samples,
             );
+
             let queries = traffic.drop_queries();
             let reports = Reports { status: report_sender, refusals: refusals_sender, lost };
             let enforcement = start_tasks(context, registry, reports, names, packet_sender, queries);
@@ -297,11 +302,14 @@ impl Enforcer {
             report_sender.send_replace(switched_off());
             (Enforcement::Off, Traffic::off("records no traffic, because it runs with --no-enforce"))
         };
+
+        // On its way to the status writer, the report gets the number of connections that a trial has left open.
         let (trial_sender, trial) = watch::channel(None);
         let (counted_sender, counted) = watch::channel(report.borrow().clone());
         let trials =
             in_force::follow(report.clone(), context.always_open.clone(), trial_sender, counted_sender);
         tasks.spawn_with("trial in force", context.settings.report_lifetime(), trials);
+
         let writer = StatusWriter {
             registry: registry.clone(),
             node_name: context.member.name.to_owned(),
@@ -314,6 +322,7 @@ impl Enforcer {
         };
         tasks.spawn("status writer", writer.run());
         tasks.spawn("traffic recorder", traffic.clone().run(first_packets));
+
         Enforcer {
             enforcement,
             report,
@@ -377,6 +386,7 @@ fn start_loss_reporter(
     lost_rules
 }
 
+/// Starts the reconciler, the syncer, and the recorder of the history guard.
 fn start_tasks(
     context: &EnforcerContext<'_>,
     registry: &Registry,
@@ -386,7 +396,8 @@ fn start_tasks(
     drop_queries: watch::Receiver<()>,
 ) -> Enforcement {
     let (inputs, incoming) = mpsc::channel(INPUTS_MAX);
-    context.policy.connect(&inputs);
+    context.tracer.connect(&inputs);
+
     let shutdown = CancellationToken::new();
     let traffic = context.settings.traffic;
     let options = Options {
@@ -405,7 +416,8 @@ fn start_tasks(
         ..Options::new(context.member.name)
     };
     let stop = shutdown.clone().cancelled_owned();
-    // Read it before the reconciler writes a new one.
+
+    // Read the last enforced revision before the reconciler writes a new one.
     let last_enforced = saved_ruleset::last_revision(&context.data_dir.join(layout::DATAPLANE));
     let files = context.settings.guard_files();
     let data_dir = context.data_dir.path().to_owned();

@@ -1,4 +1,5 @@
-//! The files in which a host records what it has enforced: its last changes, and a copy of its policy.
+//! The files in which a host records what it has enforced: its last changes, and a copy of its policy. The history guard compares them with
+//! the store, to notice a store that has lost changes.
 //!
 //! Each file exists twice. The one in the data directory survives a reboot. The one in the run directory lasts as long as the table in
 //! the kernel, so it still describes that table after the data directory was deleted, or replaced by an older copy.
@@ -28,6 +29,7 @@ pub struct GuardFiles {
     nft: PathBuf,
 }
 
+/// One of the two folders with these files.
 #[derive(Clone)]
 pub(super) struct Folder(PathBuf);
 
@@ -69,6 +71,7 @@ impl GuardFiles {
         self.policy(applied).map_or(Ok(()), |policy| self.on_disk.write_policy(applied, policy))
     }
 
+    /// Whether the dataplane has saved the revision of its last ruleset.
     pub(super) fn has_revision(&self) -> bool {
         self.on_disk.0.join(REVISION_FILE).exists()
     }
@@ -78,7 +81,7 @@ impl GuardFiles {
         filtered_endpoints::closed_in_kernel(&self.nft, TABLE).await.ok()?.pop_first()
     }
 
-    /// Whether the last rules close anything. If they cannot be read, they may do so.
+    /// Whether the last rules close anything. Rules that cannot be read count as closing.
     pub(super) async fn closes_anything(&self) -> bool {
         saved_ruleset::closes_anything(&self.nft, &self.on_disk.0, TABLE).await
     }
@@ -118,7 +121,8 @@ impl Folder {
         self.open_policy(applied).is_some()
     }
 
-    /// The first line of the file names the last change that the copy has. A copy from before that change may close less.
+    /// Opens the copy of the policy, if it is the one after `applied`. The first line of the file names the last change in the copy. An
+    /// older copy is not used, because it may close less.
     fn open_policy(&self, applied: &AppliedChanges) -> Option<impl BufRead + use<>> {
         let mut file = BufReader::new(File::open(self.0.join(layout::ENFORCED_POLICY)).ok()?);
         let mut version = String::new();

@@ -1,4 +1,5 @@
-//! Keeps the [`GuardFiles`] up to date, without delaying enforcement.
+//! Writes the [`GuardFiles`] in the background, so that enforcement never waits for the disk. These files have the last changes that this
+//! host has enforced, and a copy of its policy. The history guard compares them with the next store.
 //!
 //! A copy of the policy for each change would wear out an SD card. So the disk gets a copy only when the node stops, which it does
 //! before each join, restore and reset. For a crash, the run directory has a copy of a small policy.
@@ -38,13 +39,14 @@ impl GuardRecorder {
     pub(super) async fn run(self, mut changes: watch::Receiver<AppliedChanges>, shutdown: CancellationToken) {
         let recorder = Arc::new(self);
         let mut last = None;
+        // The value of `durable_changes` at the last successful write. While it stays the same, the disk needs no write.
         let mut on_disk = None;
         let mut was_failing = false;
 
         while changes.changed().await.is_ok() {
             let applied = last.insert(changes.borrow_and_update().clone());
-            let is_durable = on_disk != Some(applied.durable_changes);
-            let write = if is_durable { GuardRecorder::after_change } else { GuardRecorder::write_to_memory };
+            let needs_disk = on_disk != Some(applied.durable_changes);
+            let write = if needs_disk { GuardRecorder::after_change } else { GuardRecorder::write_to_memory };
             let written = recorder.off_runtime(applied.clone(), write).await;
             on_disk = written.is_ok().then_some(applied.durable_changes);
 
@@ -68,6 +70,7 @@ impl GuardRecorder {
         }
     }
 
+    /// Runs one of the writes below on a thread that may block.
     async fn off_runtime(
         self: &Arc<Self>,
         applied: AppliedChanges,
@@ -77,6 +80,7 @@ impl GuardRecorder {
         tokio::task::spawn_blocking(move || write(&recorder, &applied)).await?
     }
 
+    /// Records the changes on the disk and in the run directory.
     fn after_change(&self, applied: &AppliedChanges) -> Result<(), WriteError> {
         // The disk comes first, so that a crash does not make it look like an older copy. If it fails, the rest is still written.
         let saved = self.files.on_disk.write_changes(applied);
@@ -84,6 +88,7 @@ impl GuardRecorder {
         Ok(saved?)
     }
 
+    /// Records the changes, and a small policy, in the run directory. A host that the guard holds saves its policy to the disk instead.
     fn write_to_memory(&self, applied: &AppliedChanges) -> Result<(), WriteError> {
         let in_memory = &self.files.in_memory;
         in_memory.write_changes(applied)?;
@@ -96,6 +101,7 @@ impl GuardRecorder {
         Ok(())
     }
 
+    /// Records the changes and the policy on the disk when the node stops.
     fn at_stop(&self, applied: &AppliedChanges) -> Result<(), WriteError> {
         if applied.is_lost {
             return Ok(());
@@ -104,7 +110,8 @@ impl GuardRecorder {
         // The disk may lack the last timed bans.
         self.files.on_disk.write_changes(applied)?;
 
-        // The addresses of other hosts can have changed since the last change of policy. They are not worth another large copy.
+        // A small policy is always copied again, because the addresses of other hosts can have changed since the last copy. For a large
+        // policy, that is not worth another write.
         if self.is_policy_small() {
             self.copy_policy(applied, &self.files.in_memory)?;
         } else if self.files.on_disk.has_policy(applied) {
@@ -117,7 +124,7 @@ impl GuardRecorder {
         let reader = &self.store.reader;
         let prefixes = stored::enforced_prefixes();
 
-        // A count can end early, but a sum would visit each of many bans.
+        // Count first: the count stops at its limit, whereas the sum of the sizes would visit each of many bans.
         prefixes.iter().all(|prefix| reader.count(prefix, SMALL_POLICY_RECORDS) < SMALL_POLICY_RECORDS)
             && prefixes.iter().map(|prefix| reader.bytes(prefix)).sum::<u64>() <= SMALL_POLICY_BYTES
     }

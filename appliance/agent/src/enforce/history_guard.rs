@@ -3,6 +3,9 @@
 //! A join, a restore, a recovery and an older disk all give the node another store. If that store does not continue the history that
 //! the host has enforced, the host keeps its rules, until the store closes at least as much or a person agrees. A store that
 //! has lost changes must also leave SSH open. The syncer asks the guard before it passes anything on, and tells it what it has passed on.
+//!
+//! The *handover* is the step after `join --keep-rules` in which the host writes its own rules into its new cluster. A *list* is the whole
+//! policy at one revision, as the syncer reads it before it watches for events.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -45,7 +48,8 @@ enum HoldReason {
 }
 
 impl HoldReason {
-    /// The text that follows "would open". Version 0.6.0 knows no other reason for a hold, and prints this text for each.
+    /// The reason as the text that follows "would open" in the report. Version 0.6.0 knows no other reason for a hold, and prints this text
+    /// after those words for each reason.
     fn into_opens(self) -> String {
         match self {
             HoldReason::Opens(names) => names,
@@ -125,7 +129,8 @@ impl HistoryGuard {
         handover::is_running(&self.data_dir)
     }
 
-    /// Whether the store may lack some of those rules. Without them, it could cut off the clients and the operator of this host.
+    /// Whether the store may lack some of the rules that this host has brought along. Without them, it could cut off the clients and the
+    /// operator of this host.
     pub(crate) fn awaits_handover(&self) -> bool {
         handover::is_pending(&self.data_dir)
     }
@@ -210,12 +215,14 @@ impl HistoryGuard {
         self.keep_rules(applied, reason).await.map(Some)
     }
 
-    /// Checks the last changes, before events are passed on. A snapshot from the leader can replace the history at any time.
+    /// Whether the history contradicts the last enforced changes. The syncer asks before it passes events on, because a snapshot from the
+    /// leader can replace the history at any time.
     pub(crate) fn is_history_replaced(&self) -> Result<bool, Fatal> {
         self.applied.borrow().contradict(&self.store, 1)
     }
 
-    /// The list of all objects at `revision` is passed on. It has the effect of changes for which no event arrives.
+    /// Records that the list at `revision` is passed on. The list has the effect of changes for which no event arrives, so these are read
+    /// from the history.
     pub(crate) fn on_list(&mut self, revision: Revision, updates: &[Update]) -> Result<(), Fatal> {
         if let Err(error) = consent::end_for_image(&self.data_dir) {
             tracing::warn!("{error}");
@@ -229,7 +236,8 @@ impl HistoryGuard {
         Ok(())
     }
 
-    /// These events are passed on as `updates`. `can_wait` says that a power cut may lose them, so the disk needs no record of them.
+    /// Records that these events are passed on as `updates`. `can_wait` says that a power cut may lose them, so the disk needs no record of
+    /// them.
     pub(crate) fn on_events(
         &mut self,
         events: &[Arc<Event>],
@@ -245,7 +253,8 @@ impl HistoryGuard {
         Ok(())
     }
 
-    /// Whether each difference between the store and the last rules is a change that somebody has made after them.
+    /// Whether the store continues the history that this host has enforced. Each difference between the store and the last rules is then a
+    /// change that somebody has made on purpose.
     fn is_continued(&self, applied: &AppliedChanges, is_current: bool) -> Result<bool, Fatal> {
         let store_has_changes = if applied.is_lost {
             false
@@ -273,9 +282,11 @@ impl HistoryGuard {
         Ok(has_same_endpoint && (applied.node == self.node_name || faults::overlooks_new_name()))
     }
 
-    /// Whether the store has lost changes of this host, and so must leave SSH open and report what else closes. Nobody sees a plan of that step when
-    /// a member returns with an older disk, or when a later write ends the hold. In a cluster that is new to the host, the plan of
-    /// the join or of a later write has shown each limit of SSH.
+    /// Whether the store has lost changes that this host has enforced, as opposed to being a cluster that is new to the host.
+    ///
+    /// A store with lost changes must leave SSH open, and the host reports what else closes. The reason is that nobody sees a plan of that
+    /// step when a member returns with an older disk, or when a later write ends the hold. In a new cluster, the plan of the join or of a
+    /// later write has shown each limit of SSH.
     fn has_lost_changes(&self, applied: &AppliedChanges, is_current: bool) -> Result<bool, Fatal> {
         if applied.cluster == self.cluster_id {
             applied.are_missing(&self.store, is_current)
@@ -312,7 +323,8 @@ impl HistoryGuard {
             self.record(applied.clone(), false);
         }
 
-        // In an unrelated cluster, the labels could give this host access to the ports of other hosts.
+        // The protection keeps its labels only in a related or empty cluster. Elsewhere they could give this host access to the ports of
+        // other hosts.
         let keeps_labels = applied.cluster == self.cluster_id
             || self.store.recovered_at(&applied.cluster)?.is_some()
             || self.store.reader.count(&Key::from(MEMBERS), 2) < 2;
@@ -330,7 +342,8 @@ impl HistoryGuard {
         })
     }
 
-    /// Without a record, `cluster resume` can only give the host a plain protection.
+    /// The protection of a host that has no record of it: the endpoint in the kernel, and the present SSH ports. From these, `cluster
+    /// resume` can only give the host a plain protection.
     async fn protection_in_kernel(&self) -> Option<KeptProtection> {
         let endpoint = self.files.endpoint_in_kernel().await?;
         let ssh_ports = Vec::from_iter(off_runtime(host::ssh_ports));
@@ -338,6 +351,7 @@ impl HistoryGuard {
         Some(KeptProtection { endpoint, ssh_ports, ..KeptProtection::default() })
     }
 
+    /// The record of this host with these further changes, and with its present protection.
     fn with_changes(&self, changes: Vec<(Class, Change)>) -> AppliedChanges {
         let mut applied = self.applied.borrow().clone();
         changes.into_iter().for_each(|(class, change)| applied.add(class, change));
@@ -348,6 +362,7 @@ impl HistoryGuard {
         applied
     }
 
+    /// Makes `applied` the current record, and passes it to the task that writes the files.
     fn record(&self, mut applied: AppliedChanges, can_wait: bool) {
         let earlier = self.applied.borrow().clone();
         applied.durable_changes = earlier.durable_changes + u64::from(!can_wait);
@@ -357,6 +372,7 @@ impl HistoryGuard {
         self.applied.send_replace(applied);
     }
 
+    /// Keeps `endpoints` and `ssh` up to date.
     fn follow_protection(&mut self, updates: &[Update]) {
         let settings = protection::configuration_key(&self.node_name);
         for update in updates {
@@ -382,7 +398,7 @@ impl HistoryGuard {
         }
     }
 
-    /// The endpoint of `protect`, or else one that was written in YAML.
+    /// What `cluster resume` needs to protect this host again. It uses the endpoint of `protect`, or else one that was written in YAML.
     fn protection(&self) -> Option<KeptProtection> {
         let endpoint =
             self.endpoints.values().max_by_key(|endpoint| protection::is_own_endpoint(endpoint))?;

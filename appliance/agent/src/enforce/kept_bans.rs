@@ -1,7 +1,7 @@
-//! Decides how long the dataplane keeps the timed bans that the kernel had at the start.
+//! Decides how long the dataplane keeps the timed bans that the kernel had when the node started.
 //!
-//! A replica writes timed bans to its disk late, so after a crash its store can lack some. Only a leader can tell whether such a ban
-//! was lost or lifted.
+//! A replica writes timed bans to its disk late, so after a crash its store can lack some that the kernel still has. Only a leader can tell
+//! whether such a ban was lost or lifted. So a node that starts without a leader keeps the kernel's bans until its store has caught up.
 
 use appliance_storage::Revision;
 use tokio::task::JoinSet;
@@ -10,18 +10,19 @@ use crate::enforce::trial_events::LocalStore;
 
 /// The state of the bans from the kernel.
 pub(super) enum KeptBans {
-    /// The dataplane has no list yet.
+    /// The syncer has not passed the policy to the dataplane yet.
     Undecided,
-    /// The task returns the revision of the store once that has caught up with a leader.
+    /// The bans are kept. The task returns the revision of the store once the store has caught up with a leader.
     AwaitingLeader(JoinSet<Option<Revision>>),
-    /// The bans end when the dataplane has this revision.
+    /// The bans are kept until the dataplane has this revision.
     Until(Revision),
-    /// Only the store counts.
+    /// Only the bans in the store count.
     Ended,
 }
 
 impl KeptBans {
-    /// Runs before each list. Returns whether the dataplane must begin to keep the bans.
+    /// Returns whether the dataplane must begin to keep the bans. The syncer calls this whenever it lists the policy, but only the first
+    /// call decides. `is_current` says that a leader has confirmed that the store has all changes.
     pub(super) fn begin(&mut self, is_current: bool, store: impl LocalStore) -> bool {
         if !matches!(self, KeptBans::Undecided) {
             return false;
@@ -37,7 +38,8 @@ impl KeptBans {
         true
     }
 
-    /// Completes once, when the store has caught up and the dataplane has all of that. `passed_on` is its revision. Cancel safe.
+    /// Waits until the dataplane can stop keeping the bans: the store has caught up, and `passed_on`, the revision of the dataplane, has
+    /// reached it. Completes only once. Cancel safe.
     pub(super) async fn ended(&mut self, passed_on: Revision) {
         if let KeptBans::AwaitingLeader(first_contact) = self
             && let Some(Ok(Some(revision))) = first_contact.join_next().await

@@ -1,6 +1,7 @@
-//! The rules that a host enforces while it follows no store: its node is stopped, or the history guard holds it.
+//! Reads the rules that a host enforces while it follows no store: its node is stopped, or the history guard holds it.
 //!
-//! The plan of a join, a restore or `cluster resume` begins with these rules.
+//! The plan of a join, a restore or `cluster resume` compares these *last rules* with the next store. For `cluster resume`, a member asks
+//! each held host, which answers with the [`Difference`] between its last rules and its store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -48,7 +49,8 @@ pub struct Request {
     pub revision: u64,
 }
 
-/// A [`Replacement`] in an answer: each differing object by its path, in the last rules and in the store.
+/// The form in which a host sends a [`Replacement`]. For the path of each object that differs, it has two versions: that in the last rules,
+/// and that in the store.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub struct Difference(BTreeMap<String, [Option<Value>; 2]>);
 
@@ -66,7 +68,7 @@ impl LastRules {
 }
 
 impl Request {
-    /// The encoded `Option<Difference>`. There is none if the host cannot compare its rules, or if too much differs.
+    /// Returns an `Option<Difference>` as JSON. It is `None` if the host cannot compare its rules, or if too much differs.
     pub(crate) async fn answer(self, files: GuardFiles, registry: Registry, node: String) -> Vec<u8> {
         let encode = |answer: Option<Difference>| serde_json::to_vec(&answer).unwrap_or_default();
         let difference = tokio::time::timeout(TIME_LIMIT, self.compare(&files, &registry, &node)).await;
@@ -97,7 +99,7 @@ impl Difference {
         Difference(before.keys().map(|key| (key.path(), [value(before, key), value(after, key)])).collect())
     }
 
-    /// `None` if an object cannot be read, because a restricted host can send anything.
+    /// Decodes the objects. `None` if one is not valid, which must be expected because a restricted host can send anything.
     pub fn into_replacement(self) -> Option<Replacement> {
         let mut replacement = Replacement::default();
         for (path, [before, after]) in self.0 {

@@ -1,8 +1,9 @@
-//! Reports what this host has lost by following a cluster that has lost changes.
+//! Reports the access that this host has lost because its cluster has lost changes.
 //!
-//! The history guard lets a host follow if that opens nothing and leaves SSH alone, and nobody sees a plan of that step. So the host keeps
-//! a copy of its earlier policy, and reports what that copy allows and the store does not. The report ends when the rules are back, or
-//! when an operator gives them up with `cluster resume`.
+//! For example, the cluster is restored from a snapshot that lacks `allow 443/tcp`. The history guard lets the host follow, because the
+//! store opens nothing and leaves SSH alone, so the port closes although nobody has seen a plan of that step. The host therefore keeps a
+//! copy of its earlier policy, and reports what that copy allows and the store does not. The report ends when the rules are back, or when
+//! an operator gives them up with `cluster resume`.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -28,7 +29,7 @@ use tokio::time::{Instant, sleep};
 use super::policy_copy::PolicyCopy;
 use crate::keys::is_policy;
 
-/// Upper limit for the copies. The oldest ones stay, because the later ones lack their rules.
+/// Upper limit for the copies. At the limit no further copy is kept, because the oldest ones have rules that the later ones lack.
 const COPIES_MAX: usize = 4;
 
 /// Upper limit for the rules that the report names.
@@ -43,9 +44,10 @@ const PAUSE_FACTOR: u32 = 5;
 /// An unchanged store is compared again after this time, because timed rules end.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
-/// The copies on the disk. The name of each file is the time of the last change in that policy.
+/// The copies of earlier policies on the disk. The name of each file is the time of the last change in that policy.
 ///
-/// Bans come and go, so a copy does not have those of its policy. It has the bans that the store had in addition, whose removal was lost.
+/// The bans in a copy have a special meaning. They are not the bans of the earlier policy, which come and go. They are the bans that only
+/// the next store had: those that somebody had lifted, and that have returned.
 #[derive(Clone)]
 pub(crate) struct LostPolicies {
     folder: PathBuf,
@@ -149,6 +151,7 @@ impl LossReporter {
         }
     }
 
+    /// Waits until the policy changes after the revision `after`, or until an operator gives the lost rules up.
     async fn wait_for_change(&self, after: Revision, last_change: u64) {
         let has_changed = || {
             let events = self.registry.reader().recent_events(after);
@@ -172,7 +175,7 @@ impl LossReporter {
         own.ok().flatten().is_some_and(|own| own.value.resumed == Some(last_change))
     }
 
-    /// Also deletes the copies that need no report any more.
+    /// Returns the report, or `None` if nothing is lost any more. In that case, it also deletes the copies.
     fn compare(&self) -> Result<Option<Box<LostRules>>, Fatal> {
         let times = self.policies.times();
         let Some(&last_change) = times.last() else { return Ok(None) };
@@ -191,6 +194,8 @@ impl LossReporter {
         let mut rules = BTreeSet::new();
         for copy in times.iter().filter_map(|time| self.policies.read(*time)) {
             let earlier = copy.prepare(now);
+
+            // Of the stored bans, only those that have returned count as a loss.
             let returned = BTreeSet::from_iter(copy.bans.iter().map(|ban| ban.net));
             let bans = Vec::from_iter(stored.bans.iter().filter(|ban| returned.contains(&ban.net)).copied());
             let narrower = PolicyOfHost { bans: &bans, ..stored.of_host(&current) };
@@ -201,6 +206,7 @@ impl LossReporter {
                 now,
             ));
 
+            // Name the rules that the store lacks.
             let policies = [Kind::GlobalNetworkPolicy, Kind::NatPolicy].map(|kind| earlier.of_kind(kind));
             let missing =
                 policies.into_iter().flatten().filter(|policy| current.object(&policy.key()).is_none());

@@ -1,11 +1,13 @@
-//! Enforcement of the policy on this host.
+//! Enforcement of the policy on this host. [`enforcer`] starts and stops the tasks.
 //!
-//! [`syncer`] passes the records of the store to the dataplane, which programs nftables; [`translator`] decodes them.
-//! [`history_guard`] stops the syncer if the [`stored_history`] lacks the [`applied_changes`], and the store would open something that
-//! the last [`policy_copy`] closes. [`guard_recorder`] writes the changes and the copy to the [`guard_files`].
-//! [`lost_rules`] reports what closes if the host follows such a store.
-//! [`status_writer`] writes the result to this node's NodeReport. [`enforcer`] starts and stops them.
-//! [`address_reporter`] tells the other hosts the addresses of this one, and [`network_reporter`] its routes and DNAT rules.
+//! - [`syncer`] passes the records of the store to the dataplane, which programs nftables. [`translator`] decodes them.
+//! - [`status_writer`] writes the result to this node's NodeReport.
+//! - [`address_reporter`] tells the other hosts the addresses of this one, and [`network_reporter`] its routes and DNAT rules.
+//!
+//! The [`history_guard`] protects the host from a store that does not continue what the host has enforced, as after the restore of an old
+//! snapshot. It notices that the [`stored_history`] lacks the [`applied_changes`]. If the store would then open something that the last
+//! [`policy_copy`] closes, the guard *holds* the host: the syncer passes nothing on, and the kernel keeps its rules. Otherwise the host
+//! follows the store, and [`lost_rules`] reports what closes. [`guard_recorder`] writes the changes and the copy to the [`guard_files`].
 
 pub mod address_reporter;
 mod applied_changes;

@@ -28,7 +28,7 @@ use crate::own_network;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// After this number of writes in quick succession, the following limits apply.
+/// So many writes can follow each other without a pause. After them, `NAT_INTERVAL` and `NETWORK_INTERVAL` apply.
 const BURST: u32 = 20;
 
 /// The time between two writes for NAT rules and forward policies. A container that keeps restarting changes them.
@@ -37,7 +37,7 @@ const NAT_INTERVAL: Duration = Duration::from_secs(5);
 /// The time between two writes for any other change.
 pub const NETWORK_INTERVAL: Duration = Duration::from_secs(300);
 
-/// The record of a restricted host. The rest of its command is for the author and the conditions.
+/// Upper limit for the record of a restricted host. The rest of its command is for the author and the conditions.
 const RESTRICTED_BYTES_MAX: usize = RESTRICTED_COMMAND_BYTES_MAX - 4 * 1024;
 
 /// The reason in the author of each write.
@@ -45,16 +45,17 @@ const REASON: &str = "network of a host";
 
 struct Reporter {
     cluster: ClusterHandle,
-    /// Without this, only the DNAT rules are reported.
+    /// Whether to report the interfaces and routes. Otherwise only the DNAT rules are reported.
     reports_addresses: bool,
     writes: WriteLimit,
+    /// The record that this process has written last.
     written: NetworkRecord,
 }
 
 /// A token bucket for the writes.
 struct WriteLimit {
     last: Instant,
-    /// The saved time after the last write. Each write costs one [`NETWORK_INTERVAL`].
+    /// The time in the bucket after the last write. Each write costs one [`NETWORK_INTERVAL`].
     credit: Duration,
 }
 
@@ -73,11 +74,14 @@ pub async fn run(
             let status = enforced.borrow();
             status.state != EnforcementState::Disabled && (reports_addresses || !status.endpoints.is_empty())
         };
+
+        // If no report is needed, the empty network deletes the record.
         let mut network = Ok(HostNetwork::default());
         if is_needed {
             let Ok(read) = spawn_blocking(move || (read(&mut reader), reader)).await else { return };
             (network, reader) = read;
         }
+
         match network {
             Ok(network) => {
                 let interfaces = real_interfaces(reporter.cluster.records.reader(), &enforced.borrow());
@@ -91,6 +95,7 @@ pub async fn run(
     }
 }
 
+/// Reads the network, and opens the reader if necessary. The call blocks.
 fn read(reader: &mut Option<NetworkReader>) -> io::Result<HostNetwork> {
     let opened = reader.take().map_or_else(NetworkReader::open, Ok)?;
     let summary = reader.insert(opened).read_stored()?;
@@ -116,9 +121,11 @@ impl Reporter {
         if self.cluster.restricted {
             shorten(&mut record);
         }
+
         if record == stored || self.writes.last.elapsed() < self.pause(&record, &stored) {
             return Ok(());
         }
+
         let key = records::network_key(&self.cluster.node_name);
         let change = if record == NetworkRecord::default() {
             Op::Delete { key }
@@ -138,7 +145,8 @@ impl Reporter {
             Some((forward_policies.clone(), output_nat.clone(), source_nat.clone()))
         };
 
-        // An older member removes the fields that it does not know from the record of a restricted host.
+        // An older member removes the fields that it does not know from the record of a restricted host. The stored record then differs for
+        // ever from the written one, and repeating the write soon would not help.
         let is_written = *record == self.written && record.rules.len() == stored.rules.len();
 
         if (record.rules != stored.rules && !is_written) || record.interfaces != stored.interfaces {
@@ -183,7 +191,8 @@ fn shorten(record: &mut NetworkRecord) {
     }
 }
 
-/// The interfaces of each endpoint that has others than the one that it names.
+/// The interfaces to which the kernel applies each HostEndpoint, by the name in the endpoint. Only endpoints for which these differ are
+/// listed, for example after an interface was renamed.
 fn real_interfaces(reader: &Reader, report: &NodeReportStatus) -> BTreeMap<String, Vec<String>> {
     let differing = |endpoint: &EndpointReport| {
         let key = ResourceKey::global(Kind::HostEndpoint, &endpoint.name);

@@ -1,4 +1,5 @@
-//! A copy of the policy that outlasts its store, so that the host can compare it with the policy of the next store.
+//! A copy of the policy that outlasts its store. When a join, a restore or a recovery replaces the store, the history guard compares this
+//! copy with the new policy, to find out whether the new one would open the host or close SSH.
 
 use std::collections::BTreeSet;
 use std::io::{self, BufRead, Write};
@@ -85,7 +86,7 @@ enum Line {
 }
 
 impl PolicyCopy {
-    /// The call blocks.
+    /// Copies the policy in the store. The call blocks.
     pub fn of_store(node: &str, reader: &Reader, index: &Bans) -> Result<PolicyCopy, Fatal> {
         let mut bans = Vec::new();
         let (_, records) = list(reader, index, |_, ban| bans.push(ban))?;
@@ -93,7 +94,7 @@ impl PolicyCopy {
         Ok(PolicyCopy { node: node.to_owned(), records, bans })
     }
 
-    /// The same with the members and their networks, which a plan needs and the guard does not.
+    /// Like `of_store`, but also with the members and their networks, which a plan needs and the guard does not.
     pub fn of_cluster(node: &str, reader: &Reader, index: &Bans) -> Result<PolicyCopy, Fatal> {
         let mut copy = PolicyCopy::of_store(node, reader, index)?;
         copy.records.extend(reader.list_several(&[MEMBERS, NETWORKS].map(Key::from))?.1);
@@ -101,6 +102,7 @@ impl PolicyCopy {
         Ok(copy)
     }
 
+    /// Copies the policy that the syncer has listed.
     pub(super) fn of_list(node: &str, records: &[Record], bans: &[Update]) -> PolicyCopy {
         let bans = bans.iter().filter_map(|update| match update {
             Update::Ban { ban, .. } => Some(*ban),
@@ -109,7 +111,7 @@ impl PolicyCopy {
         PolicyCopy { node: node.to_owned(), records: records.to_vec(), bans: bans.collect() }
     }
 
-    /// For records that include those of the bans.
+    /// Builds a copy from records among which are those of the bans, as in a snapshot.
     pub fn of_records(node: &str, all: Vec<Record>) -> PolicyCopy {
         let mut copy = PolicyCopy { node: node.to_owned(), ..PolicyCopy::default() };
         for record in all {
@@ -135,14 +137,14 @@ impl PolicyCopy {
         self.records.iter().any(|record| record.key == key)
     }
 
-    /// The call blocks.
+    /// Decodes the records into the policy at the time `now`. The call blocks.
     pub fn prepare(&self, now: Time) -> Arc<PreparedPolicy> {
         CachedPolicy::new(Revision::ZERO, self.records.clone(), &CachedPolicy::default(), now).policy
     }
 
-    /// `policy` is this policy, perhaps with further changes.
-    pub fn of_host<'a>(&'a self, policy: &'a PreparedPolicy) -> PolicyOfHost<'a> {
-        PolicyOfHost { prepared: policy, bans: &self.bans, node: &self.node }
+    /// Adds the bans and the host name of this copy to `prepared`, which is the result of `prepare`, perhaps with further changes.
+    pub fn of_host<'a>(&'a self, prepared: &'a PreparedPolicy) -> PolicyOfHost<'a> {
+        PolicyOfHost { prepared, bans: &self.bans, node: &self.node }
     }
 
     /// What would happen to this host if it enforced `next` instead. The call blocks.
@@ -158,6 +160,7 @@ impl PolicyCopy {
         Comparison::new(self.of_host(&earlier), next.of_host(&later), &network, now, checks)
     }
 
+    /// Writes the copy as lines of JSON.
     pub fn write(self, mut out: impl Write) -> io::Result<()> {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let records = self
@@ -187,7 +190,7 @@ impl PolicyCopy {
     }
 }
 
-/// A copy has no revisions.
+/// A record with arbitrary revisions, because a copy keeps none.
 fn record(key: Key, value: Vec<u8>) -> Record {
     Record {
         key,

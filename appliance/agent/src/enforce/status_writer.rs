@@ -1,8 +1,8 @@
-//! Reports the status of enforcement to the leader.
+//! Reports the status of enforcement on this host to the leader, which serves it as a NodeReport.
 //!
-//! It reports only if the status has changed, and after a short burst at most once a second. In a cluster with older members, the report is written to
-//! the store, too. If a write fails, the next attempt writes the status of that time. The syncer ignores NodeReports, so a
-//! status write cannot cause another one.
+//! The task reports only if the status has changed, and after a short burst at most once a second. If a report fails, the next attempt
+//! sends the status of that time. In a cluster with older members, the report is written to the store, too. The syncer ignores NodeReports,
+//! so such a write cannot cause another one.
 
 use std::time::{Duration, Instant};
 
@@ -24,7 +24,7 @@ use crate::traffic::DropProblems;
 /// The time between two reports during a stream of changes, and before a retry.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// After a quiet time, so many reports need not wait for that. So `--wait` returns at once for a command, and for a short script.
+/// After a quiet time, so many reports need not wait for [`INTERVAL`]. So `--wait` returns at once for a command, and for a short script.
 const BURST: u32 = 20;
 
 /// The shortest time between two reports.
@@ -54,7 +54,8 @@ pub(crate) struct StatusWriter {
 impl StatusWriter {
     /// Runs until it is aborted.
     pub(crate) async fn run(mut self) {
-        let (mut written, mut alarms) = (None, self.alarms.subscribe());
+        let mut written = None;
+        let mut alarms = self.alarms.subscribe();
         let mut pace = Pace { regular_end: Instant::now() };
         loop {
             alarms.mark_unchanged();
@@ -71,6 +72,7 @@ impl StatusWriter {
                 lost_rules: self.lost_rules.borrow_and_update().clone(),
                 ..status
             };
+
             let mut pause = GAP;
             if written.as_ref() != Some(&status) {
                 pause = pace.pause_after_report(Instant::now());
@@ -83,6 +85,7 @@ impl StatusWriter {
                 }
             }
             tokio::time::sleep(pause).await;
+
             if written.is_some() {
                 tokio::select! {
                     Ok(()) = self.report.changed() => {}
@@ -96,8 +99,11 @@ impl StatusWriter {
         }
     }
 
+    /// Sends the status to the leader. Below the feature level `REPLICAS`, older members expect it in the store, so it is written there
+    /// too.
     async fn write(&self, status: &NodeReportStatus) -> Result<(), ApiError> {
         self.reports.set_own(status).map_err(Status::internal)?;
+
         let records = RecordStore::new(self.registry.raft().clone(), self.registry.reader().clone());
         if !records.has_level(REPLICAS)? {
             // A node that has just joined does not know the level yet.
@@ -106,6 +112,7 @@ impl StatusWriter {
         if records.has_level(REPLICAS)? {
             return Ok(());
         }
+
         // If the stored report is the same, for example after a restart, the registry writes nothing.
         let report = NodeReport {
             metadata: ObjectMeta::named(&self.node_name),

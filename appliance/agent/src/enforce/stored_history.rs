@@ -1,4 +1,7 @@
-//! Reads from the history of the store which changes it has.
+//! The history guard's view of the store: which changes its history has, and how it protects this host.
+//!
+//! The guard identifies a [`Change`] by its revision and its time. It records the last changes that the host has enforced, and later checks
+//! that the store still has them. The `Class` of a change, such as policy or ban, decides how long the history keeps it.
 
 use std::sync::Arc;
 
@@ -9,7 +12,7 @@ use appliance_storage::{Event, Fatal, Key, KeyChange, Reader, Record, Revision};
 
 use super::applied_changes::{Change, ClusterHistory};
 
-/// After a list, so many revisions are searched for the last change of policy.
+/// Upper limit for the revisions that `changes_of_list` searches for the last change of policy.
 const SEARCHED_REVISIONS_MAX: usize = 1_000;
 
 #[derive(Clone)]
@@ -19,8 +22,8 @@ pub(super) struct StoredHistory {
 }
 
 impl StoredHistory {
-    /// The last changes whose effect a list at `revision` has, oldest first. The caller already has the changes up to `recorded`.
-    /// `endpoints` are those of this host.
+    /// The changes to record when the syncer has listed the whole policy at `revision`, oldest first. They are those after the revision
+    /// `recorded`, back to the last change of policy, and the last change of each of this host's `endpoints`.
     pub(super) fn changes_of_list<'a>(
         &self,
         revision: Revision,
@@ -38,7 +41,7 @@ impl StoredHistory {
         }
         changes.reverse();
 
-        // The author of a current record is always known, so this also works if the search has found nothing.
+        // The history always has the author of a current record. So the endpoints give a change even if the search has found none.
         for name in endpoints {
             let Some(record) = self.endpoint(name)? else { continue };
             if let Some(time) = self.time_of(record.mod_revision)? {
@@ -48,7 +51,8 @@ impl StoredHistory {
         Ok(changes)
     }
 
-    /// Only the last revision of each class is read, because a stream of writes has thousands in one batch.
+    /// The changes to record for these events, oldest first. Only the last revision of each class is read, because a stream of writes has
+    /// thousands in one batch.
     pub(super) fn changes_of_events(&self, events: &[Arc<Event>]) -> Result<Vec<(Class, Change)>, Fatal> {
         let mut changes: Vec<(Class, Change)> = Vec::new();
         for events in events.chunk_by(|one, next| one.revision == next.revision).rev() {
@@ -78,7 +82,7 @@ impl StoredHistory {
         self.read(&records::origin_key(cluster))
     }
 
-    /// An unreadable record counts as missing.
+    /// Decodes the record with this key. An unreadable record counts as missing.
     pub(super) fn read<T: serde::de::DeserializeOwned>(&self, key: &Key) -> Result<Option<T>, Fatal> {
         Ok(self.reader.get(key)?.and_then(|record| records::decode(&record.value).ok()))
     }

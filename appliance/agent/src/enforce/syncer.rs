@@ -33,7 +33,8 @@ const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
 /// How long to wait for a leader before the local state is used. Several elections fit into this time.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// If the handover of a join takes longer, the host reports that it keeps its rules.
+/// How long the syncer waits while a host that has joined with `--keep-rules` writes its rules into the cluster. After that, the host
+/// reports that it keeps its last rules.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Interval of the error log while this node cannot use newer policy.
@@ -205,12 +206,13 @@ impl Syncer {
         );
     }
 
-    /// Sends the list as one message, so that the dataplane never sees a part of it.
+    /// Lists the whole policy, and passes it on unless the guard refuses it. It is one message, so that the dataplane never sees a part of
+    /// it. Returns the next state, or `None` if the syncer ends.
     async fn list(&mut self) -> Result<Option<State>, Fatal> {
         self.stop_if_too_old().await?;
         let awaits_handover = self.guard.awaits_handover();
 
-        // A consent follows the writes that protect this host again, and the list must have them.
+        // A consent is written after the objects that protect this host again, so catch up to get those into the list.
         if self.guard.has_consent()? {
             if self.wait_until_current().await.is_err() {
                 return Ok(None);
@@ -253,6 +255,7 @@ impl Syncer {
         Ok(listed.then_some(State::Listed { revision }))
     }
 
+    /// Waits for the next events, and passes them on. Returns the next state, or `None` if the syncer ends.
     async fn watch(&mut self, mut watcher: Watcher) -> Result<Option<State>, Fatal> {
         let passed_on = watcher.progress();
         let events = tokio::select! {
@@ -267,7 +270,7 @@ impl Syncer {
             }
         };
 
-        // The level can rise without a change of policy.
+        // The feature level of the cluster can rise without a change of policy.
         if events.is_ok() {
             self.stop_if_too_old().await?;
         }
@@ -324,7 +327,7 @@ impl Syncer {
         Ok(updates)
     }
 
-    /// Returns false if the dataplane has stopped.
+    /// Tells the dataplane and the log that the host keeps its rules. Returns false if the dataplane has stopped.
     async fn report_hold(&mut self, lost: LostChanges) -> bool {
         if self.held.as_ref() == Some(&lost) {
             return true;
@@ -384,8 +387,8 @@ impl Syncer {
         Ok(())
     }
 
-    /// This version cannot enforce what the cluster may contain. The host keeps its last ruleset until it is
-    /// upgraded and restarted.
+    /// Reports that this version is too old for the cluster, and never returns. The host keeps its last ruleset until it is upgraded and
+    /// restarted.
     async fn keep_last_ruleset(&mut self, level: u32) -> Infallible {
         let reason = format!(
             "this host needs an upgrade: the cluster has feature level {level}, this version supports {}; the policy that was \

@@ -21,8 +21,10 @@ pub(crate) type Refusals = BTreeMap<ResourceKey, Refusal>;
 /// Converts records to updates. Remembers the keys of the objects that the dataplane has, and the refused objects.
 #[derive(Default)]
 pub(crate) struct Translator {
-    /// These keys share their memory with those of the store. Bans are too many to be among them.
+    /// The keys of the objects that the dataplane has, except the bans, which are too many. The keys share their memory with those of the
+    /// store.
     passed_on: BTreeSet<Key>,
+    /// Whether the dataplane has got any ban. The next list must then remove all bans first.
     has_passed_bans: bool,
     /// The nodes whose addresses the dataplane has.
     reporting: BTreeSet<String>,
@@ -33,8 +35,9 @@ impl Translator {
     /// Returns an update for each record, and a deletion for each earlier object that no longer exists.
     pub(crate) fn on_list(&mut self, records: impl IntoIterator<Item = impl Borrow<Record>>) -> Vec<Update> {
         let mut missing = std::mem::take(&mut self.passed_on);
-        let mut silent = std::mem::take(&mut self.reporting);
+        let mut missing_nodes = std::mem::take(&mut self.reporting);
         self.refusals.clear();
+
         let mut updates: Vec<Update> = Vec::new();
         if self.has_passed_bans {
             updates.push(Update::NoBans);
@@ -42,7 +45,7 @@ impl Translator {
         for record in records {
             let record = record.borrow();
             if let Some(node) = reported_addresses::node_of(&record.key) {
-                silent.remove(node);
+                missing_nodes.remove(node);
                 updates.push(self.set_addresses(node, record));
                 continue;
             }
@@ -50,12 +53,13 @@ impl Translator {
             missing.remove(&record.key);
             updates.push(self.set(key, record));
         }
+
         updates.extend(missing.iter().filter_map(resource_key).map(Update::Deleted));
-        updates.extend(silent.into_iter().map(no_addresses));
+        updates.extend(missing_nodes.into_iter().map(no_addresses));
         updates
     }
 
-    /// The same for a list whose bans are decoded already.
+    /// Like `on_list`, for a list whose bans are already decoded.
     pub(crate) fn on_list_with_bans(&mut self, records: Vec<Record>, mut bans: Vec<Update>) -> Vec<Update> {
         let others = self.on_list(records);
         self.has_passed_bans |= !bans.is_empty();
@@ -71,6 +75,7 @@ impl Translator {
         bans
     }
 
+    /// The update for one event. `None` if its record does not concern the dataplane.
     pub(crate) fn on_event(&mut self, event: &Arc<Event>) -> Option<Update> {
         if let Some(node) = reported_addresses::node_of(&event.key) {
             return Some(match &event.after {
@@ -98,6 +103,7 @@ impl Translator {
         Update::Addresses { node: node.to_owned(), interfaces }
     }
 
+    /// The update for a written object. An object that cannot be decoded is refused, and the update deletes it.
     fn set(&mut self, key: ResourceKey, record: &Record) -> Update {
         let update = match bans::records::decode(&record.key, &record.value) {
             Some(ban) => Ok(Update::Ban { name: key.name.clone(), ban }),
@@ -191,7 +197,9 @@ mod tests {
             Update::Deleted(key) => format!("-{}", key.name),
             Update::NoBans => "no bans".to_owned(),
             Update::KeptBans(_) => unreachable!("only the dataplane keeps bans"),
-            Update::Addresses { node, interfaces } if interfaces.is_empty() => format!("{node} is silent"),
+            Update::Addresses { node, interfaces } if interfaces.is_empty() => {
+                format!("{node} is missing_nodes")
+            }
             Update::Addresses { node, .. } => format!("{node} reports"),
         };
         updates.iter().map(line).collect()
@@ -233,11 +241,11 @@ mod tests {
         let addresses = r#"{"eth0": ["10.0.0.1"]}"#;
         let listed = [good("a"), report("n1", addresses), report("n2", addresses)];
         assert_eq!(text(&translator.on_list(&listed)), ["+a", "n1 reports", "n2 reports"]);
-        assert_eq!(text(&translator.on_list(&listed[..2])), ["+a", "n1 reports", "n2 is silent"]);
+        assert_eq!(text(&translator.on_list(&listed[..2])), ["+a", "n1 reports", "n2 is missing_nodes"]);
         assert_eq!(event(&mut translator, set(report("n2", addresses))), ["n2 reports"]);
-        assert_eq!(event(&mut translator, set(report("n2", "7"))), ["n2 is silent"], "not readable");
-        assert_eq!(event(&mut translator, deleted(&report("n1", addresses))), ["n1 is silent"]);
-        assert_eq!(text(&translator.on_list(&listed[..1])), ["+a", "n2 is silent"]);
+        assert_eq!(event(&mut translator, set(report("n2", "7"))), ["n2 is missing_nodes"], "not readable");
+        assert_eq!(event(&mut translator, deleted(&report("n1", addresses))), ["n1 is missing_nodes"]);
+        assert_eq!(text(&translator.on_list(&listed[..1])), ["+a", "n2 is missing_nodes"]);
     }
 
     #[test]

@@ -41,7 +41,7 @@ pub(crate) struct TrialEvents<S = (Raft, Reader)> {
     store: S,
     /// Trials up to this revision are skipped.
     skip_until: Revision,
-    /// The task that finds this revision, after a start without a leader.
+    /// After a start without a leader, the task that waits until the node has caught up, and returns the value for `skip_until`.
     first_contact: JoinSet<Option<Revision>>,
     waiting: Option<Waiting>,
     /// The name of the trial that the dataplane has, and the revision that created it.
@@ -70,7 +70,7 @@ impl<S: LocalStore> TrialEvents<S> {
         self.first_contact.spawn(self.store.clone().wait_until_current());
     }
 
-    /// After a list, only the end of the running trial can be found.
+    /// Returns the end of the running trial, if the store shows that it has ended. A list of the whole policy never begins a trial.
     pub(crate) fn on_list(&mut self) -> Vec<TrialChange> {
         self.waiting = None;
         let Some((name, created)) = self.running.clone() else { return Vec::new() };
@@ -92,6 +92,7 @@ impl<S: LocalStore> TrialEvents<S> {
         changes
     }
 
+    /// Lets a new trial wait until this node is up to date.
     fn on_start(&mut self, record: Option<&Record>) {
         if let Some(Ok(Some(revision))) = self.first_contact.try_join_next() {
             self.skip_until = revision;
@@ -104,13 +105,14 @@ impl<S: LocalStore> TrialEvents<S> {
                 return;
             }
         };
+
         let wait = self.store.clone().wait_until_current();
         let in_time = tokio::time::timeout(trial.duration, wait);
         let caught_up = tokio::spawn(async { matches!(in_time.await, Ok(Some(_))) });
         self.waiting = Some(Waiting { trial, caught_up });
     }
 
-    /// `None` stands for a deleted trial.
+    /// Handles the new phase of a trial, and returns its end if it is the running one. The phase `None` stands for a deleted trial.
     fn on_phase(&mut self, name: &str, phase: Option<TrialPhase>) -> Option<TrialChange> {
         if phase == Some(TrialPhase::Open) {
             return None;
@@ -129,7 +131,9 @@ impl<S: LocalStore> TrialEvents<S> {
             let Some(waiting) = &mut self.waiting else { return std::future::pending().await };
             let caught_up = (&mut waiting.caught_up).await.unwrap_or(false);
             let Some(waiting) = self.waiting.take() else { continue };
-            let (trial, created) = (waiting.trial.clone(), Revision(waiting.trial.revision));
+            let trial = waiting.trial.clone();
+            let created = Revision(trial.revision);
+
             // The event about its end may not have been read yet.
             if caught_up && self.stored_phase(&trial.name, created) == Some(TrialPhase::Open) {
                 self.running = Some((trial.name.clone(), created));

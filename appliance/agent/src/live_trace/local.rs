@@ -1,4 +1,5 @@
-//! Passes the commands for a live trace to the dataplane of this host.
+//! Passes the commands of a live trace (start, read and stop) from another member to the dataplane of this host. A live trace follows real
+//! packets through the rules in the kernel.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -17,7 +18,8 @@ pub struct TraceRequest {
     pub(crate) command: TraceCommand,
 }
 
-/// The way to the dataplane, which starts later than the member. Clones share it.
+/// Runs the commands of live traces on this host. It is created before the dataplane starts, and connected to it later. Clones share the
+/// connection.
 #[derive(Clone)]
 pub struct LocalTracer {
     node_name: String,
@@ -39,10 +41,12 @@ impl LocalTracer {
         if !nodes.contains(&self.node_name) {
             return;
         }
+
         let answer = |reply: Reply| answer(serde_json::to_vec(&reply).unwrap_or_default());
         let Some(dataplane) = self.dataplane.get().and_then(mpsc::WeakSender::upgrade) else {
             return answer(Err("the node does not enforce policy".to_owned()));
         };
+
         let (reply, mut replied) = mpsc::channel(1);
         if dataplane.try_send(Input::LiveTrace { id, command, reply }).is_err() {
             return answer(Err("the node is busy with changes of policy".to_owned()));

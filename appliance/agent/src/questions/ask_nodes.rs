@@ -40,7 +40,7 @@ impl AskNodes {
         Ok(answers.filter_map(|(node, answer)| Some((node, serde_json::from_slice(&answer).ok()?))).collect())
     }
 
-    /// The same for a member of the Raft group. The answers are not decoded.
+    /// Sends the question over this member's own connections, so the member must be in the Raft group. The answers are not decoded.
     pub async fn send_directly(
         &self,
         cluster: &ClusterHandle,

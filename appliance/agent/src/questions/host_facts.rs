@@ -1,4 +1,7 @@
-//! Answers the inquiry of a diagnosis: what listens on some ports of this host, and what has stopped some clients.
+//! Collects the facts about this host from which the diagnosis explains why a connection fails although our rules allow it.
+//!
+//! An `Inquiry` names some ports and some clients. The answer has the listeners at these ports, and for each client the bans of other
+//! programs such as fail2ban, a route that rejects it, and its recently dropped flows.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -24,7 +27,7 @@ const FOREIGN_DROP_SECONDS: u32 = 15 * 60;
 /// For how long the drop of a rate limit counts.
 const OVER_LIMIT_SECONDS: u32 = 60;
 
-/// iptables-legacy can wait for its lock.
+/// Time limit for listing the bans in iptables-legacy, which can wait for its lock.
 const LEGACY_TIME_LIMIT: Duration = Duration::from_secs(1);
 
 /// Upper limit for the flows of one client that are searched.
@@ -33,7 +36,7 @@ const FLOWS_MAX: usize = 200;
 /// Upper limit for concurrent answers. Each can read the files of all processes, and all tables of other programs.
 static RUNNING: Semaphore = Semaphore::const_new(2);
 
-/// `None` if this node is busy with other such questions.
+/// Answers an inquiry. `None` if this node is busy with other such questions.
 pub async fn read(inquiry: Inquiry, traffic: &Traffic) -> Option<HostFacts> {
     let Inquiry { ports, clients, wants_drops, .. } = inquiry.bounded();
     let permit = timeout(TIME_LIMIT, RUNNING.acquire()).await.ok()?.ok()?;
@@ -61,6 +64,8 @@ pub async fn read(inquiry: Inquiry, traffic: &Traffic) -> Option<HostFacts> {
             let Ok(rules) = NfTables::open().and_then(|tables| tables.rules_for_client(client)) else {
                 continue;
             };
+
+            // A drop no longer counts if the rule that caused it is gone.
             let is_over =
                 |flow: &Flow| flow.decision.foreign.as_ref().is_some_and(|by| !rules.may_still_drop(by));
 
@@ -93,7 +98,8 @@ async fn last_drops(traffic: &Traffic, client: IpAddr) -> Vec<Flow> {
     };
     let Reply::Flows(recorded) = traffic.answer(Subject::Flows(filter)).await else { return Vec::new() };
 
-    // An open connection is seen again and again, so only its beginning says that new ones pass.
+    // A drop no longer counts if the same flow has passed since. An open connection is seen again and again, so only the time of its
+    // beginning shows that new connections pass.
     let has_passed_since = |dropped: &Flow| {
         recorded.flows.iter().any(|flow| {
             let began = if flow.open > 0 { flow.first_seconds_ago } else { flow.last_seconds_ago };

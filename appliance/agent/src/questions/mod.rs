@@ -1,4 +1,7 @@
-//! Questions that a member asks every node, and their answers.
+//! Questions about a host that only its own node can answer, such as what listens on it.
+//!
+//! A member that needs the answer for a request sends a [`Question`] to all nodes with [`ask_nodes`]. On each node, [`run`] passes the
+//! question to the module that answers it. Most questions name the nodes that are meant, and the others stay silent.
 
 pub mod ask_nodes;
 pub mod host_facts;
@@ -52,6 +55,7 @@ impl Question {
         serde_json::to_vec(self).unwrap_or_default()
     }
 
+    /// Whether the question may be sent again. One with an effect must arrive at most once.
     fn delivery(&self) -> Delivery {
         let has_effect = match self {
             Question::Connections(search) => matches!(search.purpose, Purpose::Sever),
@@ -74,7 +78,7 @@ impl Question {
 pub async fn run(
     mut questions: mpsc::Receiver<NodeQuestion>,
     connections: LocalConnections,
-    policy: LocalTracer,
+    tracer: LocalTracer,
     traffic: Traffic,
     files: GuardFiles,
 ) {
@@ -83,7 +87,7 @@ pub async fn run(
         match serde_json::from_slice(&content) {
             Ok(Question::Ping) => answer(Vec::new()),
             Ok(Question::Connections(search)) => connections.answer(search, answer),
-            Ok(Question::LiveTrace(request)) => policy.answer(request, answer),
+            Ok(Question::LiveTrace(request)) => tracer.answer(request, answer),
             Ok(Question::Trial(created)) => {
                 let why = in_force::why_not_tried(&report.borrow(), created);
                 answer(serde_json::to_vec(&why).unwrap_or_default());

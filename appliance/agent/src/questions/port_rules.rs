@@ -1,4 +1,5 @@
-//! The DNAT rules of this host for one port. A trace asks for them if the cluster stores only their outline.
+//! Answers the question which DNAT rules of other programs this host has for one port. Of a large NAT table, such as that of kube-proxy,
+//! the cluster stores only an outline. A trace then asks the host for the rules that it needs.
 
 use std::collections::BTreeSet;
 

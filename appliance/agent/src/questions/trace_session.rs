@@ -1,4 +1,7 @@
 //! Runs one live trace on several hosts, and puts their verdicts together.
+//!
+//! A live trace follows real packets through the rules in the kernel. The member that has the operator's request starts it on each host,
+//! reads the recorded packets every second, and stops it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -30,8 +33,10 @@ pub async fn run(
 ) -> Vec<Host> {
     let hosts = nodes.iter().map(|node| Host { node: node.clone(), ..Host::default() }).collect();
     let mut session = Session { cluster, id: getrandom::u64().unwrap_or_default(), hosts };
+
     let longest = duration.unwrap_or(FIRST_PACKET_TIMEOUT);
     let mut ends = Instant::now() + longest;
+
     let started = session.send(&nodes, TraceCommand::Start { flows, duration: longest }).await;
     while !started.is_empty() && Instant::now() + test_clock::skipped("live-trace") < ends {
         sleep_until(ends.min(Instant::now() + READ_INTERVAL)).await;
@@ -43,8 +48,10 @@ pub async fn run(
             ends = ends.min(Instant::now() + OTHER_HOSTS_TIMEOUT);
         }
     }
+
     session.send(&started, TraceCommand::Stop).await;
     let hosts = std::mem::take(&mut session.hosts);
+
     // A host without a reply may still trace.
     let failed = hosts.iter().filter(|host| host.error.is_some());
     session.stop_in_background(failed.map(|host| host.node.clone()).collect());

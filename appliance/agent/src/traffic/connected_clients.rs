@@ -18,13 +18,13 @@ use crate::connections::messages::flow_key;
 
 const TOO_MANY: &str = "has too many open connections to check all of them";
 
-/// One open connection of a flow, and the number of all.
+/// The open connections of one flow: one of them as an example, and their number.
 struct OpenFlow {
     connection: Connection,
     count: u64,
 }
 
-/// The error says why the result is unknown.
+/// The open flows that the stored policy allows, and the trial denies. The error says why the result is unknown.
 pub(super) fn cut_off_by_trial(decider: &mut Decider) -> Result<Vec<StoppedFlow>, String> {
     let start = Instant::now();
     let open = list().map_err(|error| format!("cannot list its connections: {error}"))?;

@@ -1,7 +1,11 @@
-//! Turns listings of the kernel's connections into allowed flows. Each connection counts once, however often it is listed.
+//! Turns the dumps of conntrack into records of allowed flows. Each connection counts once, however often it is listed.
 //!
-//! A listing has three steps, because the policy can change between two listings: [`ConnectionTracker::see`] for each
-//! connection, [`ConnectionTracker::decide`] with the policy before the change, and [`ConnectionTracker::record`] with the new one.
+//! A *listing* is one such dump, and a *flow* is all connections from one client to one port of a server. The policy can change between two
+//! listings, so a listing has three steps:
+//!
+//! - [`ConnectionTracker::see`] sums up the connections by flow.
+//! - [`ConnectionTracker::decide`] finds the rule of each flow in the policy before the change.
+//! - [`ConnectionTracker::record`] writes the flows to the records. It asks the new policy about those that the earlier one denies.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,6 +20,7 @@ use super::recent::Counts;
 use super::records::Records;
 use crate::connections::messages::flow_key;
 
+/// What is remembered from one listing to the next.
 pub(super) struct ConnectionTracker {
     /// The sorted [`marked_id`] of each connection in the last listing.
     ids: Vec<u32>,
@@ -33,8 +38,9 @@ pub(super) struct Listing {
     /// The flows with new, newly answered or open connections.
     flows: BTreeMap<Key, Seen>,
     ids: Vec<u32>,
+    /// The number of connections for which there was no room.
     omitted: u32,
-    /// Whether an omitted connection may need a rule, so that a suggested policy is incomplete.
+    /// Whether an omitted connection may need a rule. A policy that is suggested from the records is then incomplete.
     is_lost: bool,
 }
 
@@ -77,12 +83,15 @@ impl ConnectionTracker {
         if is_related || key.source.is_loopback() {
             return;
         }
+
         let is_stranger = records.is_stranger(key.source) || records.is_stranger(key.destination);
         if listing.ids.len() >= self.ids_max {
             listing.omitted += 1;
             listing.is_lost |= is_answered && !is_stranger;
             return;
         }
+
+        // Compare with the last listing, and skip a connection that adds nothing.
         listing.ids.push(marked_id(id, is_answered));
         let was_answered = self.ids.binary_search(&marked_id(id, true)).is_ok();
         let is_new = !was_answered && self.ids.binary_search(&marked_id(id, false)).is_err();
@@ -91,11 +100,13 @@ impl ConnectionTracker {
         if !is_new && !is_newly_answered && !is_open && !key.needs_no_answer() {
             return;
         }
+
         if !listing.flows.contains_key(&key) && !records.recent.has_room(listing.flows.len(), is_stranger) {
             listing.omitted += u32::from(is_new);
             listing.is_lost |= is_newly_answered && !is_stranger;
             return;
         }
+
         let unseen = Seen { connection, counts: Counts::default(), open: 0, decided: None };
         let seen = listing.flows.entry(key).or_insert(unseen);
         seen.counts.connections += u32::from(is_new);
@@ -128,6 +139,7 @@ impl ConnectionTracker {
         let Listing { flows, ids, omitted, is_lost } = listing;
         self.ids = ids;
         self.ids.sort_unstable();
+
         if is_lost {
             records.archive.lost = Some(now);
         }
@@ -135,6 +147,7 @@ impl ConnectionTracker {
             records.recent.omit(now, omitted);
             records.worked.omit(now);
         }
+
         self.open.clear();
         records.recent.open.clear();
         for (key, mut seen) in flows {
@@ -145,7 +158,9 @@ impl ConnectionTracker {
             }
 
             let Some(mut decided) = seen.decided.take() else { continue };
-            // The connection began just after the change, or before the node has seen it.
+
+            // The kernel has let the connection pass, although the earlier policy denies it. So it began just after the change, or under a
+            // still older policy.
             if decided.decision.verdict == Outcome::Deny {
                 decided = match new_policy(&seen.connection) {
                     Some(newer) if newer.decision.verdict != Outcome::Deny => newer,
@@ -157,11 +172,13 @@ impl ConnectionTracker {
         self.is_first_listing = false;
     }
 
+    /// Adds one flow to the recent records and to the archive.
     fn record_flow(&mut self, now: u32, seen: &Seen, decided: Decided, records: &mut Records) {
         let key = flow_key(&seen.connection);
         let row = records.row(key, decided.direction, decided.decision.clone());
         let archived = records.as_rules_see(&row, seen.connection.final_server);
         let is_archived = records.archive.answered(now, &archived).is_some();
+
         if self.is_first_listing && is_archived {
             // The previous process has counted the connections that are still in the kernel.
             records.recent.add(now, &row, seen.counts);
@@ -170,6 +187,7 @@ impl ConnectionTracker {
         } else if is_archived || is_one_way(key.protocol, key.port) {
             records.archive.add(now, &archived, Counts::default());
         }
+
         if seen.open > 0 {
             if let Some(rule) = decided.rule {
                 records.archive.matched(now, rule, 0);

@@ -1,4 +1,8 @@
-//! Turns a listing of the kernel's counters into the matches of each rule, the totals of denied packets, and metrics.
+//! Turns the packet counters of our kernel rules into three results: the last match of each rule, the totals of denied packets, and the
+//! metrics of each policy.
+//!
+//! It also remembers what each denying rule stands for, because a sampled packet has only the id of the rule that denied it. A *listing* is
+//! one read of all counters, and a `Step` names the policy and the rule behind a counter.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +18,7 @@ use super::PolicyPackets;
 use super::decisions::SharedDecisions;
 use super::records::Records;
 
-/// The policies with metrics of their own.
+/// Upper limit for the policies with metrics of their own. Further ones count as `other`.
 const POLICIES_MAX: usize = 200;
 
 #[derive(Default)]
@@ -23,7 +27,7 @@ pub(super) struct RuleCounters {
     earlier_names: Option<RuleNames>,
     /// The rules that have denied packets under this policy, by id.
     denying: BTreeMap<u32, Arc<Decision>>,
-    /// Samples can arrive after a change, so the rules of the previous policy are kept too.
+    /// The denying rules of the previous policy. They are kept, because a sample can arrive after a change.
     earlier_denying: BTreeMap<u32, Arc<Decision>>,
     decisions: SharedDecisions,
     pub(super) packets: watch::Sender<PolicyPackets>,
@@ -43,10 +47,11 @@ impl RuleCounters {
         if !contents.is_empty() {
             records.archive.set_rules(now, &contents);
         }
+
         let earlier = self.earlier_names.replace(names.clone());
         let mut has_passed = false;
         for count in counts.iter().filter(|count| count.packets > 0) {
-            // The first values are from before the start.
+            // The values in the first listing were counted before this process started.
             let packets = if earlier.is_some() { count.packets } else { 0 };
             if count.is_total() {
                 records.recent.count(now, None, packets);
@@ -59,20 +64,26 @@ impl RuleCounters {
         has_passed
     }
 
+    /// Adds the packets of one rule's counter.
     fn add_rule(&mut self, now: u32, count: &Count, step: Step, packets: u64, records: &mut Records) {
-        let (id, action, is_denied) = (count.id(), step.action, is_denied(count, &step));
+        let id = count.id();
+        let action = step.action;
+        let is_denied = is_denied(count, &step);
         let mut decision = Decision::of_step(Outcome::Deny, step);
+
         if packets > 0 {
             records.archive.matched(now, id, packets);
         }
         if is_denied || action == Some(Action::Allow) {
             self.count_for_policy(&decision, is_denied, packets);
         }
+
         // The step of a deleted policy lacks the tier, so it must not replace a complete decision.
         let is_policy_deleted = action.is_none() && decision.policy.is_some();
         if !is_denied || (is_policy_deleted && self.knows(id)) {
             return;
         }
+
         // An Allow rule denies only the packets beyond its limit.
         if action == Some(Action::Allow) {
             decision.check = Some(Check::Limit);
@@ -82,6 +93,7 @@ impl RuleCounters {
         self.denying.insert(id, decision);
     }
 
+    /// Adds packets to the metric of a policy.
     fn count_for_policy(&self, decision: &Decision, is_denied: bool, packets: u64) {
         let name = Decision { rule: None, ..decision.clone() }.to_string();
         self.packets.send_modify(|all| {
@@ -103,7 +115,7 @@ impl RuleCounters {
         }
     }
 
-    /// After a change, the same id can stand for a rule in another tier or with another action.
+    /// Begins a new set of denying rules. After a change, the same id can stand for a rule in another tier or with another action.
     pub(super) fn policy_changed(&mut self) {
         if !self.denying.is_empty() {
             self.earlier_denying = std::mem::take(&mut self.denying);
@@ -121,6 +133,7 @@ fn contents(counts: &[Count]) -> BTreeMap<u32, u32> {
     contents
 }
 
+/// The policy and the rule behind a counter. A deleted rule is looked up in the earlier names first.
 fn step_of(count: &Count, names: &RuleNames, earlier: Option<&RuleNames>) -> Option<Step> {
     if count.is_deleted
         && let Some(step) = earlier.and_then(|earlier| earlier.step(count))

@@ -1,4 +1,8 @@
-//! Finds the rule that has allowed a connection, with the policy that the kernel had then.
+//! Evaluates the recorded connections of this host, to find the rule that has allowed each.
+//!
+//! Conntrack does not say which rule has accepted a connection. So the [`Decider`] rebuilds the first packet, and evaluates it with the
+//! policy that the kernel had then. It loads that policy only when a new flow needs it, and caches the decisions. For previews and trials,
+//! it also evaluates flows with a change that is not stored.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -38,7 +42,7 @@ use crate::connections::messages::flow_key;
 /// After this time without a new flow, the policy is released.
 const POLICY_KEPT: Duration = Duration::from_secs(120);
 
-/// The policy in the kernel.
+/// Identifies the policy in the kernel.
 #[derive(Clone, Default, PartialEq, Eq)]
 struct InForce {
     revision: u64,
@@ -46,10 +50,11 @@ struct InForce {
     local_rules: Vec<Gap>,
 }
 
-/// What decides about the verdict for a connection.
+/// Everything on which the decision for a connection depends, besides the policy and the network.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct CacheKey {
     flow: FlowKey,
+    /// The index of the interface at which the flow has arrived, if a sample has shown it.
     arrival: Option<u32>,
     is_translated: bool,
     /// A hash of the DNS names of its addresses, which can be many.
@@ -60,20 +65,23 @@ pub(super) struct Decider {
     pub(super) local: LocalConnections,
     paths: Paths,
     in_force: InForce,
-    /// `None` if any policy may decide.
+    /// The policies that need to be loaded for this host. `None` if all are needed.
     own_policies: Option<OwnPolicies>,
     /// Whether the host has endpoints or NAT.
     can_deny: bool,
+    /// Whether the host has an observed endpoint or staged policies, so that flows also get the verdict of that future policy.
     has_preview: bool,
-    /// `None` for a flow inside of the host.
+    /// The cache of decisions. A value is `None` for a flow inside of the host.
     known: BTreeMap<CacheKey, Option<Decided>>,
     known_max: usize,
     decisions: SharedDecisions,
     evaluators: Option<Evaluators>,
-    /// `None` after a change of the policy or of the network.
+    /// The cached result of `predicted_problems`. `None` after a change of the policy or of the network.
     predicted: Option<Vec<DropProblem>>,
-    /// It outlives the evaluators, so that the registry decodes only the changes for the next revision.
-    prepared: Arc<CachedPolicy>,
+    /// The policy from which the evaluators were built. It outlives them, so that the registry decodes only the changes for the next
+    /// revision.
+    cached: Arc<CachedPolicy>,
+    /// When the policy was last needed.
     used: Instant,
 }
 
@@ -122,17 +130,17 @@ impl Decider {
             decisions: SharedDecisions::default(),
             evaluators: None,
             predicted: None,
-            prepared: Arc::default(),
+            cached: Arc::default(),
             used: Instant::now(),
         })
     }
 
-    /// Whether the kernel has another policy than this.
+    /// Whether the policy in the kernel has changed since the last call of `follow`.
     pub(super) fn is_behind(&self) -> bool {
         self.in_force != InForce::of(&self.local.report.borrow())
     }
 
-    /// Whether it has any policy yet.
+    /// Whether the decider has followed any policy yet.
     pub(super) fn has_policy(&self) -> bool {
         self.in_force.revision > 0
     }
@@ -140,11 +148,13 @@ impl Decider {
     /// Continues with the policy that the kernel has now.
     pub(super) fn follow(&mut self, names: &RuleNames) {
         let has_expired = self.evaluators.is_some()
-            && !self.prepared.policy.is_at(prepared::now(self.local.registry.reader()));
+            && !self.cached.policy.is_at(prepared::now(self.local.registry.reader()));
         if self.is_behind() || has_expired {
             let report = self.local.report.borrow();
-            (self.in_force, self.evaluators) = (InForce::of(&report), None);
-            // A trial and the end of an observation give an endpoint other labels.
+            self.in_force = InForce::of(&report);
+            self.evaluators = None;
+
+            // A trial and the end of an observation give an endpoint other labels, so that any policy can select it.
             self.own_policies = (self.in_force.trial.is_none() && !names.has_preview())
                 .then(|| OwnPolicies::of(&report, names));
             self.can_deny = names.has_rules();
@@ -152,8 +162,10 @@ impl Decider {
             self.known.clear();
             self.predicted = None;
         }
+
         if self.used.elapsed() > POLICY_KEPT {
-            (self.evaluators, self.prepared) = (None, Arc::default());
+            self.evaluators = None;
+            self.cached = Arc::default();
         }
         self.decisions.release_unused();
     }
@@ -208,7 +220,7 @@ impl Decider {
         !packets.is_empty() && packets.chunks(1).all(|packet| self.evaluate(packet).is_some_and(is_allowed))
     }
 
-    /// Those of the flows that the stored policy allows, and a change denies. Each gets the decision after the change.
+    /// The flows that the stored policy allows, and that a change denies. Each gets the decision after the change.
     pub(super) fn denied_after(
         &mut self,
         change: &PendingChange,
@@ -240,13 +252,15 @@ impl Decider {
     pub(super) fn trial_effects(&mut self, flows: &[Flow]) -> Result<Vec<TrialEffect>, String> {
         let trial = self.under_trial()?;
         let host = &trial.host;
-        let ends_pass = trial.changes.keys().any(|key| host.loses_past_docker(key));
+        let ends_past_docker = trial.changes.keys().any(|key| host.loses_past_docker(key));
 
         let effect = |flow| {
             let packets = self.first_packets(flow, &host.network_before);
             match packets.iter().find(|packet| host.allowed_before(packet)) {
                 Some(packet) if host.denial(packet).is_some() => TrialEffect::Stops(trial.cause(packet)),
-                Some(Packet { path: Path::Through { .. }, .. }) if ends_pass => TrialEffect::PassesOwnTable,
+                Some(Packet { path: Path::Through { .. }, .. }) if ends_past_docker => {
+                    TrialEffect::PassesOwnTable
+                }
                 None if !packets.is_empty() => TrialEffect::DeniedAnyway,
                 _ => TrialEffect::Passes,
             }
@@ -268,7 +282,7 @@ impl Decider {
         Ok(ChangedHost::new(&change.states(&stored.policy), self.host(&change.changes), &self.paths.network))
     }
 
-    /// The packets are translated by the DNAT rules of `network`.
+    /// The possible first packets of a recorded flow, the most probable one first. They are translated by the DNAT rules of `network`.
     fn first_packets(&mut self, flow: &Flow, network: &HostNetwork) -> Vec<Packet> {
         let FlowKey { source, destination, protocol, port } = flow.key;
         let mut connection = Connection::to_port(source, destination, protocol, port);
@@ -292,6 +306,7 @@ impl Decider {
         packets
     }
 
+    /// The possible first packets of a connection, with the DNS names of their addresses.
     pub(super) fn named_packets(&mut self, connection: &Connection) -> Vec<Packet> {
         let mut packets = self.paths.first_packets(connection);
         self.local.dns.add_to(&mut packets);
@@ -308,18 +323,21 @@ impl Decider {
             arrival: self.paths.arrival(connection),
             is_translated: connection.final_server != connection.server,
         };
+
         if let Some(known) = self.known.get(&key) {
             return known.clone();
         }
         if self.known.len() >= self.known_max {
             self.known.clear();
         }
+
         let packets = self.named_packets(connection);
         let decided = self.evaluate(&packets);
         self.known.insert(key, decided.clone());
         decided
     }
 
+    /// Decides about a connection from its possible first packets. The first one that the policy allows counts.
     fn evaluate(&mut self, packets: &[Packet]) -> Option<Decided> {
         let first = packets.first()?;
         if first.path == Path::Loopback {
@@ -335,10 +353,11 @@ impl Decider {
             );
             return Some(Decided { direction, decision: self.decisions.share(decision), rule: None });
         };
+
         let packet =
             packets.iter().find(|packet| enforced.verdict(packet) == Verdict::Allow).unwrap_or(first);
-        let (now, later) =
-            (enforced.evaluate(packet), preview.as_ref().map(|preview| preview.evaluate(packet)));
+        let now = enforced.evaluate(packet);
+        let later = preview.as_ref().map(|preview| preview.evaluate(packet));
         let decision = match (Decision::of(Outcome::Allow, &now), later) {
             _ if now.verdict == Verdict::Deny => Decision::of(Outcome::Deny, &now),
             (_, Some(later)) if later.verdict == Verdict::Deny => Decision::of(Outcome::WouldDeny, &later),
@@ -354,17 +373,19 @@ impl Decider {
         self.can_deny
     }
 
-    /// `None` without any rule, and if the policy cannot be read.
+    /// The evaluator for the policy in the kernel. `None` without any rule, and if the policy cannot be read.
     pub(super) fn enforced(&mut self) -> Option<&Evaluator> {
         self.load_if_needed();
         Some(&self.evaluators.as_ref()?.enforced)
     }
 
+    /// The rule of ours that allows a packet, as the set of connections that it names.
     pub(super) fn named_connections(&mut self, first: &Packet) -> Option<NamedConnections> {
         self.enforced()?.named_connections(first)
     }
 
-    /// The same for a packet that another program has dropped. `None` also if the user has not asked for its client.
+    /// Like `named_connections`, for a packet that another program has dropped. It is also `None` for a stranger at a failsafe port that
+    /// admits all addresses, because the user has not asked for that client.
     pub(super) fn wanted_connections(&mut self, first: &Packet) -> Option<NamedConnections> {
         let evaluator = self.enforced()?;
         evaluator.named_connections(first).filter(|named| !evaluator.is_uninvited(first, named))
@@ -406,15 +427,17 @@ impl Decider {
         self.used = Instant::now();
         let HostPolicy { prepared, staged } =
             self.local.registry.host_policy(self.scope()).map_err(|error| error.to_string())?;
-        self.prepared = prepared;
+        self.cached = prepared;
+
         let mut changes = match &self.in_force.trial {
             Some(name) => self.local.registry.trial_changes(name).map_err(|error| error.to_string())?,
             None => Changes::new(),
         };
         changes.extend(self.local.registry.local_rules().changes());
+
         let host = self.host(&changes);
-        let tried = (!changes.is_empty()).then(|| self.prepared.policy.with_changes(changes));
-        let policy = tried.as_ref().unwrap_or(&self.prepared.policy);
+        let tried = (!changes.is_empty()).then(|| self.cached.policy.with_changes(changes));
+        let policy = tried.as_ref().unwrap_or(&self.cached.policy);
         Ok(work(policy, host, &staged))
     }
 

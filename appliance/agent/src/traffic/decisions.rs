@@ -1,4 +1,5 @@
-//! The decisions about flows, as the parts of the recorder exchange them.
+//! The types in which the decider tells the other parts of the traffic recorder what the policy says about a flow. A `Decision` is a
+//! verdict together with the rule or the built-in check that gave it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use appliance_analysis::traffic::{Decision, Direction, StopCause};
 #[derive(Clone)]
 pub(super) struct Decided {
     pub(super) direction: Direction,
-    /// `Deny` if the connection is older or newer than the policy.
+    /// The verdict is `Deny` if the kernel has accepted the connection under an older or a newer policy than the evaluated one.
     pub(super) decision: Arc<Decision>,
     /// The id of the rule.
     pub(super) rule: Option<u32>,
@@ -18,11 +19,14 @@ pub(super) struct Decided {
 /// What the evaluator expects of a flow during a trial.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum TrialEffect {
-    /// The stored policy denies it too.
+    /// The stored policy denies the flow too.
     DeniedAnyway,
+    /// The trial denies the flow, for this reason.
     Stops(StopCause),
+    /// The flow passes with and without the trial.
     Passes,
-    /// It is forwarded, and the trial removes a `--past-docker`. So the trial can be why another table drops it.
+    /// Our table passes the flow, but it is forwarded, and the trial removes a rule with `--past-docker`. So the trial can be why another
+    /// table drops it.
     PassesOwnTable,
 }
 

@@ -14,6 +14,14 @@
 //!
 //! Only denied packets need samples. For allowed ones, the node lists the connections of the kernel, and the evaluator names their rules.
 //! The packets that other tables drop come from the dataplane, and go through [`foreign_drops`].
+//!
+//! These terms are used throughout:
+//!
+//! - A *flow* is all connections from one client to one port of one server, for example from 192.0.2.7 to 10.0.0.1 at 443/tcp.
+//! - A flow is *answered* if its server has replied.
+//! - A *sample* is a packet that the kernel has copied to the node with nflog.
+//! - A *listing* is one dump of conntrack or of the rule counters.
+//! - A *stranger* is a public address that belongs to no member.
 
 mod archive;
 mod connected_clients;
@@ -151,7 +159,7 @@ pub struct Traffic {
 }
 
 impl Traffic {
-    /// No records, for this reason.
+    /// A `Traffic` that records nothing. Each question gets `reason` as its answer.
     pub fn off(reason: &str) -> Traffic {
         Traffic {
             recorder: Arc::new(Mutex::new(Err(reason.to_owned()))),
@@ -187,7 +195,7 @@ impl Traffic {
         }
     }
 
-    /// Changes with each query whose response can have the drops of other programs.
+    /// Signals each query whose response can have the drops of other programs.
     pub(crate) fn drop_queries(&self) -> watch::Receiver<()> {
         self.drop_queries.subscribe()
     }
@@ -199,6 +207,7 @@ impl Traffic {
             Err(_) => None,
         };
         let Some((samples, mut report)) = inputs else { return std::future::pending().await };
+
         let mut next = Instant::now();
         loop {
             let mut received = Vec::new();
@@ -214,6 +223,7 @@ impl Traffic {
         }
     }
 
+    /// Answers a question about the records, after the revision that it needs has arrived.
     pub async fn answer(&self, subject: Subject) -> Reply {
         if let Subject::Flows(Filter { verdicts, .. }) = &subject
             && (verdicts.is_empty() || verdicts.contains(&Outcome::Deny))
@@ -234,6 +244,7 @@ impl Traffic {
             }
             self.with_recorder(move |recorder| recorder.answer(&subject)).await
         };
+
         let answer = timeout(TIME_LIMIT, answer).await;
         answer.unwrap_or_else(|_| Err("is too busy to answer".to_owned())).unwrap_or_else(Reply::Problem)
     }
@@ -249,6 +260,7 @@ impl Traffic {
         }
     }
 
+    /// Runs `work` on a thread that may block. The error says why there is no recorder.
     async fn with_recorder<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Recorder) -> T + Send + 'static,

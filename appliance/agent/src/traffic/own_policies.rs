@@ -1,4 +1,5 @@
-//! Tells the policies of this host from those of others, which decide about none of its connections.
+//! Tells the policies that select this host from those that select only other hosts. The decider, which finds the rule of each recorded
+//! connection, then need not load the latter. A large cluster has many of them.
 
 use std::collections::HashSet;
 
@@ -8,14 +9,14 @@ use appliance_resources::{Kind, NodeReportStatus, ResourceKey, SharedList};
 
 /// The policies that select an endpoint of this host.
 pub(super) struct OwnPolicies {
-    /// As `tier/name`. The report also has the endpoints that wait for their interface.
+    /// The names that the NodeReport lists, as `tier/name`. These include the policies of endpoints that wait for their interface.
     listed: Vec<SharedList>,
     /// The policies in the kernel, if the report has no room for all names.
     unlisted: Option<RuleNames>,
 }
 
 impl OwnPolicies {
-    /// Those of the stored policy at the revision of the report.
+    /// The policies that the stored policy has for this host at the revision of the report.
     pub(super) fn of(report: &NodeReportStatus, names: &RuleNames) -> OwnPolicies {
         let is_cut = report.endpoints.iter().any(|endpoint| endpoint.unlisted_policies.is_some());
         let lists = report
@@ -25,7 +26,7 @@ impl OwnPolicies {
         OwnPolicies { listed: lists.cloned().collect(), unlisted: is_cut.then(|| names.clone()) }
     }
 
-    /// Returns the test whether an object is a policy for other hosts only.
+    /// Returns a function that says whether an object is a policy for other hosts only.
     pub(super) fn excludes(&self) -> impl Fn(&ResourceKey) -> bool + use<> {
         let names = self.listed.iter().flat_map(|list| list.iter());
         let listed: HashSet<Box<str>> =
@@ -33,7 +34,9 @@ impl OwnPolicies {
         let unlisted = self.unlisted.clone();
         move |key| {
             matches!(key.kind, Kind::GlobalNetworkPolicy | Kind::NetworkPolicy)
-                // Such a policy decides which name the policy of a NatPolicy has in the kernel.
+
+                // A policy that is named like the derived policy of a NatPolicy is always loaded, because it changes the name that the
+                // derived one has in the kernel.
                 && admission::nat_name(&key.name).is_none()
                 && !listed.contains(key.full_name().as_str())
                 && !unlisted.as_ref().is_some_and(|kernel| kernel.has(key))

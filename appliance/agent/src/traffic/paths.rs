@@ -1,4 +1,7 @@
-//! Finds the interfaces and the translation of recorded flows. Conntrack knows no interface, and a sample no translation.
+//! Rebuilds the first packet of a recorded connection, so that the evaluator can find its rule.
+//!
+//! Neither source has all facts. Conntrack knows the NAT of a connection, but not its interfaces. A sampled packet has its interface, but
+//! not its NAT. This file combines the two with the routes and the DNAT rules of the host.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,12 +17,13 @@ use appliance_resources::packet::{Packet, Path};
 
 use crate::connections::messages::flow_key;
 
-/// Samples arrive more often than the network needs to be read.
+/// The shortest time between two reads of the network. Samples arrive more often than that.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Paths {
     pub(super) network: Arc<HostNetwork>,
     reader: NetworkReader,
+    /// When the network was last read.
     read: Option<Instant>,
     kernel: Connections,
     /// The index of the interface at which the last sample of each flow has arrived.
@@ -45,17 +49,20 @@ impl Paths {
             return None;
         }
         self.read = Some(Instant::now());
+
         let network = self
             .reader
             .read()
             .inspect_err(|error| tracing::debug!("cannot read the network: {error}"))
             .ok()?;
+
         if *network == *self.network {
             return None;
         }
         Some(std::mem::replace(&mut self.network, Arc::new(network.clone())))
     }
 
+    /// Remembers the interface at which a sample has arrived.
     pub(super) fn note_arrival(&mut self, sample: &Sample) {
         let Some(index) = sample.arriving else { return };
         if self.arrivals.len() >= self.arrivals_max {

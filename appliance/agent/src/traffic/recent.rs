@@ -1,4 +1,7 @@
-//! The flows of the last hour, by minute. Each minute has its own limit, so a flood cannot remove the earlier ones.
+//! The flows of the last hour, in memory, for `flows`, `drops` and previews.
+//!
+//! The counts are kept by minute and by [`Row`], which is a flow together with its decision. Each minute has its own limit, so a flood
+//! cannot remove the earlier minutes. A query sums up the minutes of each row.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -14,16 +17,19 @@ pub const SECONDS_KEPT: u32 = 3_600;
 /// The minutes in [`Flow::per_minute`].
 const MINUTES_SHOWN: u32 = 15;
 
-/// So few flows of scans need no summary.
+/// Up to this number, the flows of port scans are listed like others. More are only summed up.
 const SCANS_LISTED_MAX: usize = 3;
 
 /// What was seen of a row.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Counts {
+    /// The packets that the kernel has sampled.
     pub(super) samples: u32,
     /// Those of the samples that are no attempt to connect, such as a late FIN.
     pub(super) late: u32,
+    /// The new connections in conntrack.
     pub(super) connections: u32,
+    /// The connections that have got their first reply.
     pub(super) answered: u32,
 }
 
@@ -34,27 +40,32 @@ impl Counts {
     }
 }
 
-/// The counts of one minute, with the seconds of the first and the last.
+/// The counts of one row in one minute.
 #[derive(Clone, Copy)]
 struct Entry {
     counts: Counts,
+    /// The seconds within the minute at which the row was first and last seen.
     seconds: [u8; 2],
 }
 
 #[derive(Default)]
 struct Minute {
     number: u32,
-    /// Filled when the minute is over; a vector needs less memory than a map.
+    /// Filled from `Recent::current` when the minute is over, because a vector needs less memory than a map.
     rows: Vec<(Row, Entry)>,
+    /// The packets that our rules have denied, according to their counters.
     denied: u64,
+    /// How many of the denied packets were sampled.
     sampled: u64,
+    /// The samples and connections for which there was no room.
     omitted: u64,
-    /// The rows that other programs have dropped.
+    /// The number of rows that other programs have dropped.
     foreign_rows: usize,
+    /// The denied packets by rule.
     totals: BTreeMap<Arc<Decision>, u64>,
 }
 
-/// Times are seconds of the recorder.
+/// The records of the last hour. Times are seconds on the recorder's clock.
 pub(super) struct Recent {
     minutes: VecDeque<Minute>,
     /// The rows of the last minute.
@@ -68,7 +79,7 @@ pub(super) struct Recent {
 impl Recent {
     /// Records that need at most `bytes`.
     pub(super) fn new(bytes: usize, now: u32) -> Recent {
-        // The two maps count as six minutes.
+        // An hour touches 61 minutes, and the maps `current` and `open` need as much memory as six more.
         let rows_max = bytes / size_of::<(Row, Entry)>() / (SECONDS_KEPT as usize / 60 + 7);
         Recent {
             minutes: VecDeque::new(),
@@ -84,6 +95,7 @@ impl Recent {
         length < if is_stranger { self.rows_max / 2 } else { self.rows_max }
     }
 
+    /// The minute of this time. It is begun if necessary.
     fn minute(&mut self, now: u32) -> &mut Minute {
         if self.minutes.back().is_none_or(|last| last.number != now / 60) {
             if let Some(last) = self.minutes.back_mut() {
@@ -104,11 +116,12 @@ impl Recent {
         }
     }
 
-    /// Returns whether the row is new in this minute.
+    /// Adds counts to a row. Returns whether the row is new in this minute.
     pub(super) fn add(&mut self, now: u32, row: &Row, counts: Counts) -> bool {
         // `sampled` is compared with `denied`, which counts only the packets that our own rules drop.
         let is_own_denial = row.decision.verdict == Outcome::Deny && row.decision.foreign.is_none();
         self.minute(now).sampled += u64::from(if is_own_denial { counts.samples } else { 0 });
+
         let second = (now % 60) as u8;
         if let Some(entry) = self.current.get_mut(row) {
             entry.counts.samples += counts.samples;
@@ -118,6 +131,7 @@ impl Recent {
             entry.seconds[1] = second;
             return false;
         }
+
         if row.decision.foreign.is_some() && !self.take_foreign_room(now, row) {
             return false;
         }
@@ -130,7 +144,8 @@ impl Recent {
         has_room
     }
 
-    /// The drops of other programs get a quarter of a minute's rows, so that they cannot displace the flows that previews need.
+    /// Reserves room for a row that another program has dropped, and returns whether there was any. Such rows get a quarter of a minute's
+    /// room, so that they cannot displace the flows that previews need.
     fn take_foreign_room(&mut self, now: u32, row: &Row) -> bool {
         let taken = self.minute(now).foreign_rows;
         let has_room = self.has_room(4 * taken, row.is_stranger || row.is_broadcast);
@@ -142,7 +157,7 @@ impl Recent {
         self.minute(now).omitted += u64::from(count);
     }
 
-    /// Adds denied packets: those of one rule, or those of all.
+    /// Adds denied packets to the total of one rule, or without a rule to the total of all.
     pub(super) fn count(&mut self, now: u32, rule: Option<&Arc<Decision>>, packets: u64) {
         let (rows_max, minute) = (self.rows_max, self.minute(now));
         match rule {
@@ -154,7 +169,7 @@ impl Recent {
         }
     }
 
-    /// The wanted flows. `answered` returns the age of the last answer to a flow.
+    /// The flows that match the filter. `answered` returns how many seconds ago the server of a flow has last replied.
     pub(super) fn select(
         &self,
         now: u32,
@@ -164,6 +179,9 @@ impl Recent {
     ) -> HostTraffic {
         let first = now.saturating_sub(filter.seconds) / 60;
         let mut traffic = HostTraffic { seconds: now - self.start.max(first * 60), ..HostTraffic::default() };
+
+        // Collect the entries of all minutes, each with its row and the number of its minute. An open connection adds a row without an
+        // entry.
         let mut entries: Vec<(&Row, u32, Option<&Entry>)> = Vec::new();
         for minute in self.minutes.iter().filter(|minute| minute.number >= first) {
             let current = self
@@ -181,12 +199,14 @@ impl Recent {
         }
         entries.extend(self.open.keys().map(|row| (row, u32::MAX, None)));
         entries.sort_unstable_by(|one, other| (one.0, one.1).cmp(&(other.0, other.1)));
+
         let rows = || entries.chunk_by(|one, next| one.0 == next.0);
         let scans = Scans::find(rows().map(|entries| entries[0].0), known);
         let is_scan = |row: &Row| scans.has(row) && answered(row).is_none();
         let wanted = || rows().filter(|entries| filter.matches(&entries[0].0.key, &entries[0].0.decision));
         let lists_scans = filter.lists_scans()
             || wanted().filter(|entries| is_scan(entries[0].0)).count() <= SCANS_LISTED_MAX;
+
         let mut last_scanner = None;
         for entries in wanted() {
             let row = entries[0].0;
@@ -195,6 +215,7 @@ impl Recent {
                 is_broadcast: row.is_broadcast,
                 ..self.flow(now, entries, answered(row))
             };
+
             if flow.is_scan && !lists_scans {
                 traffic.scans.count += flow.count;
                 traffic.scans.addresses +=
@@ -202,6 +223,7 @@ impl Recent {
                 *traffic.scans.ports.entry(row.key.service()).or_default() += flow.count;
                 continue;
             }
+
             if flow.is_broadcast {
                 traffic.broadcasts.flows += 1;
                 traffic.broadcasts.count += flow.count;
@@ -221,16 +243,17 @@ impl Recent {
         let mut flow = Flow::new(row.direction, row.key, Decision::clone(&row.decision));
         flow.domain = row.domain.as_deref().map(str::to_owned);
         flow.per_minute = vec![0; MINUTES_SHOWN as usize];
+
         for (minute, Entry { counts, seconds }) in
             entries.iter().filter_map(|(_, minute, entry)| Some((minute, (*entry)?)))
         {
-            let (count, [first, last]) = (
-                counts.samples.max(counts.connections),
-                seconds.map(|second| now - (minute * 60 + u32::from(second))),
-            );
+            let count = counts.samples.max(counts.connections);
+            let [first, last] = seconds.map(|second| now - (minute * 60 + u32::from(second)));
+
             flow.count += u64::from(count);
             flow.answered += u64::from(counts.answered);
-            (flow.first_seconds_ago, flow.last_seconds_ago) = (flow.first_seconds_ago.max(first), last);
+            flow.first_seconds_ago = flow.first_seconds_ago.max(first);
+            flow.last_seconds_ago = last;
             if let Some(shown) = flow.per_minute.iter_mut().rev().nth((now / 60 - minute) as usize) {
                 *shown = count;
             }

@@ -1,7 +1,8 @@
-//! Reads the samples, the counters and the connections of the kernel into the records. All calls block.
+//! Records the traffic of this host, and answers the questions about it. All calls block.
 //!
-//! A denied packet names its rule. A connection does not, so the connections are also listed right after each change of policy,
-//! while it is still known under which one they began.
+//! The recorder reads three sources in the kernel: the *samples* of packets from nflog, the counters of the rules, and a *listing* of the
+//! connections in conntrack. A denied packet names its rule. A connection does not, so the decider evaluates it. For that reason, the
+//! connections are also listed right after each change of policy, while it is still known under which policy they began.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -43,8 +44,9 @@ use crate::trials::in_force::why_not_tried;
 
 const CONNECTION_COUNT: &str = "/proc/sys/net/netfilter/nf_conntrack_count";
 
-/// Upper limit for the flows in an observation that need their own rule, and for those among which they are searched.
+/// Upper limit for the flows in an observation that need a rule of their own.
 const UNCOVERED_MAX: usize = 100;
+/// Upper limit for the flows among which those are searched.
 const SEARCHED_MAX: usize = 2_000;
 
 /// Upper limit for the flows that are evaluated with a change.
@@ -66,7 +68,7 @@ pub(super) struct Recorder {
 }
 
 struct Kernel {
-    /// The error says why there are none.
+    /// The socket for the samples, or why there is none.
     samples: Result<Samples, String>,
     counters: Counters,
     names: watch::Receiver<RuleNames>,
@@ -90,7 +92,9 @@ impl Recorder {
             true => Samples::open().map_err(|error| format!("cannot receive its denied packets: {error}")),
             false => Err("has no samples, because its kernel lacks nfnetlink_log or nft_limit".to_owned()),
         };
-        // The rest is for the lists that a listing or an answer needs for a moment.
+
+        // Half of the memory is for the recent flows, and a tenth each for the archive, the flows that have worked, the cached decisions
+        // and the ids of the connections. The rest is for the lists that a listing or an answer needs for a moment.
         let tenth = settings.bytes / 10;
         let (archive, now) = Archive::load(&file, tenth, OffsetDateTime::now_utc().into());
         let start = Instant::now();
@@ -117,6 +121,7 @@ impl Recorder {
         })
     }
 
+    /// A file descriptor that becomes readable when samples arrive.
     pub(super) fn readiness(&self) -> Option<AsyncFd<OwnedFd>> {
         self.kernel.samples.as_ref().ok()?.readiness().ok()
     }
@@ -157,6 +162,7 @@ impl Recorder {
         if self.foreign_drops.needs_review() { due.min(Instant::now() + REVIEW_INTERVAL) } else { due }
     }
 
+    /// Records the first packets that the tables of other programs have dropped or passed, and updates the problems with those tables.
     fn follow_other_tables(&mut self, first_packets: Vec<FirstPacket>) {
         for first in first_packets {
             self.records.network = self.decider.follow_network();
@@ -183,7 +189,7 @@ impl Recorder {
         self.foreign_drops.follow_policy(&mut self.decider);
     }
 
-    /// The store has a trial before the kernel does, so no drop is missed.
+    /// Begins or ends the record of a trial's drops. It follows the store, which has a trial before the kernel does, so no drop is missed.
     fn follow_trial(&mut self) {
         let Ok(open) = open_trial::read(self.local().registry.reader()) else { return };
         let created = open.map(|open| open.revision.0);
@@ -196,11 +202,13 @@ impl Recorder {
         }
     }
 
+    /// Whether the kernel enforces the open trial, and the connections have not been listed since.
     fn lacks_listing_for_trial(&self) -> bool {
         let enforced = self.local().report.borrow().revision;
         self.records.trial.as_ref().is_some_and(|drops| !drops.has_listing && enforced >= drops.created)
     }
 
+    /// Reads from the kernel what the question needs, and answers it.
     pub(super) fn answer(&mut self, subject: &Subject) -> Reply {
         self.follow_trial();
 
@@ -211,7 +219,8 @@ impl Recorder {
             Subject::StoppedWorking { .. } => true,
             _ => false,
         };
-        // A waiting command asks each second, and needs no totals.
+
+        // A command that waits for a trial asks each second, and needs no counters.
         if !matches!(subject, Subject::StoppedWorking { .. }) {
             self.read_counters();
         }
@@ -227,10 +236,11 @@ impl Recorder {
         if only_denied && let Err(problem) = &self.kernel.samples {
             return Reply::Problem(problem.clone());
         }
+
         let now = self.clock.now();
         match subject {
             Subject::Flows(filter) => {
-                let known = self.known();
+                let known = self.scan_facts();
                 let mut traffic = self.records.select(now, filter, &known);
                 self.mark_allowed(now, &mut traffic.flows);
                 self.mark_direct_attempts(&mut traffic.flows);
@@ -249,6 +259,7 @@ impl Recorder {
         }
     }
 
+    /// The flows that have stopped working during the trial that the revision `created` has begun.
     fn stopped_working(
         &mut self,
         now: u32,
@@ -268,7 +279,7 @@ impl Recorder {
         self.records.trial = Some(drops);
         let mut finding = finding.map_err(|why| format!("cannot read the change: {why}"))?;
 
-        // The operator can have followed the advice.
+        // Leave out the flows that a later change has allowed, for example because the operator has followed the advice.
         if self.local().report.borrow().revision > created {
             let flows = &mut finding.flows;
             for stopped in flows.iter_mut().filter(|stopped| !stopped.flow.decision.is(Check::Blocked)) {
@@ -290,16 +301,19 @@ impl Recorder {
         Ok(stopped)
     }
 
+    /// The flows of the last hour that have worked, and that a change would deny.
     fn stopped(&mut self, now: u32, change: &PendingChange, limit: usize) -> Result<HostTraffic, String> {
         let verdicts = vec![Outcome::Allow, Outcome::WouldDeny];
         let filter = Filter { seconds: SECONDS_KEPT, verdicts, limit: COMPARED_MAX, ..Filter::default() };
-        let known = self.known();
+        let known = self.scan_facts();
         let HostTraffic { mut flows, more_flows, seconds, omitted, .. } =
             self.records.select(now, &filter, &known);
+
         // A flow has one row for each rule that has allowed it.
         flows.sort_unstable_by_key(|flow| (flow.key, flow.last_seconds_ago));
         flows.retain(|flow| flow.answered + flow.open > 0);
         flows.dedup_by_key(|flow| flow.key);
+
         let flows = self.decider.denied_after(change, flows)?;
         let omitted = omitted + more_flows as u64;
         let mut traffic = HostTraffic { flows, seconds, omitted, ..HostTraffic::default() };
@@ -307,7 +321,8 @@ impl Recorder {
         Ok(traffic)
     }
 
-    fn known(&mut self) -> Known {
+    /// The members and the listeners, which help to tell a port scan from a client.
+    fn scan_facts(&mut self) -> Known {
         let mut listening = listeners::ports().unwrap_or_default();
         listening
             .extend(self.records.network.published().map(|published| (published.protocol, published.port)));
@@ -315,6 +330,7 @@ impl Recorder {
         Known { members: self.decider.member_addresses().unwrap_or_default(), listening }
     }
 
+    /// The flows that the host has seen within the last `seconds`, from which rules are suggested.
     fn observation(&mut self, now: u32, seconds: u32) -> Observation {
         let filter = Filter {
             seconds: seconds.min(SECONDS_KEPT),
@@ -330,7 +346,7 @@ impl Recorder {
         Observation { uncovered, ..self.records.archive.observation(now, seconds) }
     }
 
-    /// Finds the denied flows that a change of policy has allowed since.
+    /// Sets `allowed_now` for each denied flow that a later change of policy has allowed.
     fn mark_allowed(&mut self, now: u32, flows: &mut [Flow]) {
         self.decider.follow_network();
         for flow in flows.iter_mut().filter(|flow| flow.decision.foreign.is_none()) {
@@ -344,7 +360,8 @@ impl Recorder {
         }
     }
 
-    /// If a forward still admits a client, its denied flow to the target has gone around that forward, and has never worked.
+    /// Marks a denied flow as never answered if its client has tried the target of a port forward directly. Such a flow has the same key as
+    /// the translated one that has worked. It is recognised by the forward still admitting the client.
     fn mark_direct_attempts(&mut self, flows: &mut [Flow]) {
         for flow in flows.iter_mut().filter(|flow| flow.decision.verdict == Outcome::Deny) {
             if let Some(key) = self.records.worked.translated_from(&flow.key)
@@ -355,6 +372,7 @@ impl Recorder {
         }
     }
 
+    /// Reads the kernel for the last time, and saves the archive.
     pub(super) fn finish(mut self) {
         self.read_counters();
         self.read_connections();
@@ -443,7 +461,7 @@ impl Recorder {
 }
 
 impl Kernel {
-    /// A borrowed value would keep the reconciler from publishing the next one.
+    /// A copy of the names. A borrowed value would keep the reconciler from publishing the next one.
     fn names(&self) -> RuleNames {
         self.names.borrow().clone()
     }

@@ -1,4 +1,5 @@
-//! Writes what was seen of a flow to the records of the last hour, to the archive, and to the log.
+//! All records of this host's traffic. Whatever the recorder sees of a flow is added here, and goes to each record that needs it: the last
+//! hour, the archive of the last weeks, the drops of the open trial, and the log.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -18,14 +19,14 @@ use super::scans::Known;
 use super::trial_drops::TrialDrops;
 use super::worked::Worked;
 
-/// Times are seconds of the archive.
+/// The records of this host. Times are seconds on the recorder's clock.
 pub(super) struct Records {
     pub(super) recent: Recent,
     pub(super) archive: Archive,
     pub(super) worked: Worked,
     /// `None` unless a trial is open.
     pub(super) trial: Option<TrialDrops>,
-    /// It tells which addresses are those of broadcasts.
+    /// The network of the host, which tells its own addresses and those of broadcasts.
     pub(super) network: Arc<HostNetwork>,
     always_open: watch::Receiver<AlwaysOpen>,
     dns: Names,
@@ -64,8 +65,9 @@ impl Records {
         self.add_as(now, row, row, counts);
     }
 
-    /// The flow of a connection as a rule sees it, from which a rule is suggested. A protected host decides before NAT only at its own
-    /// addresses.
+    /// The row with the destination that a rule must name, for the archive, from which rules are suggested. That is `server`, the
+    /// destination after NAT. The exception is an incoming connection to an address of this host, which a protected host filters before
+    /// NAT.
     pub(super) fn as_rules_see(&self, row: &Row, server: SocketAddr) -> Row {
         let is_before_nat = row.direction == Direction::Incoming && self.network.is_own(row.key.destination);
         if is_before_nat {
@@ -90,6 +92,7 @@ impl Records {
                 others.for_each(|name| self.archive.add_named(now, &name, archived, counts));
             }
         }
+
         self.add_to_trial(now, row, counts);
 
         let is_new = self.recent.add(now, row, counts);
@@ -135,10 +138,12 @@ impl Records {
         self.recent.select(now, filter, known, &answered)
     }
 
+    /// The row for a flow with this decision.
     pub(super) fn row(&self, key: Key, direction: Direction, decision: Arc<Decision>) -> Row {
         let is_stranger =
             self.is_stranger(if direction == Direction::Outgoing { key.destination } else { key.source });
-        // Rules name a member by its labels.
+
+        // A member needs no DNS name, because rules select it by its labels.
         let has_domain =
             direction == Direction::Outgoing && !self.always_open.borrow().sources.contains(&key.destination);
         let domain = if has_domain { self.dns.causes(key.destination).into_iter().next() } else { None };
@@ -146,11 +151,12 @@ impl Records {
         Row { key, direction, is_stranger, is_broadcast, decision, domain }
     }
 
+    /// Whether an address is public, and belongs to no member.
     pub(super) fn is_stranger(&self, address: IpAddr) -> bool {
         is_public(address) && !self.always_open.borrow().sources.contains(&address)
     }
 
-    /// Such a flow needs no rule, although no rule has said so while the host was unprotected.
+    /// Whether a flow uses the cluster's own ports. It needs no rule, but on an unprotected host, its decision does not show that.
     fn is_of_cluster(&self, Row { key, direction, .. }: &Row) -> bool {
         let open = self.always_open.borrow();
         key.protocol == TCP

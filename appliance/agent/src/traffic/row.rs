@@ -1,4 +1,5 @@
-//! The unit in which the records of a host count connections.
+//! The unit in which a host counts its traffic. All connections from one client to one port of a server share a row, as long as the same
+//! rule decides about them. The answer to a query has one `Flow` for each row.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Turns the kernel's samples of packets into flows that are denied, or that an observed or staged policy would deny.
+//! Records the packets that the kernel has sampled with nflog. They become flows that are denied, or that an observed or staged policy
+//! would deny.
 
 use appliance_analysis::traffic::{Direction, Outcome};
 use appliance_dataplane::connections::Connection;
@@ -13,7 +14,8 @@ use super::recent::Counts;
 use super::records::Records;
 use crate::connections::messages::flow_key;
 
-/// Adds samples to the records. A denied packet names its rule, and `see`, which gets all samples, evaluates the others.
+/// Adds samples to the records. A denied packet has the id of its rule, which `rules` looks up. `see` is called for every sample, and
+/// returns the decision for a packet that the kernel has not denied.
 pub(super) fn add(
     now: u32,
     samples: &[Sample],

@@ -1,4 +1,7 @@
-//! Tells the denied flows of a port scan from those of a real client. `drops` only counts the former.
+//! Tells the denied flows of a port scan from those of a real client. `ctl drops` lists the clients, and only counts the scans.
+//!
+//! A *stranger* is a public address that belongs to no member. It counts as a scanner as soon as it tries a port without a listener. A
+//! client in a private network must try many such ports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -8,7 +11,7 @@ use appliance_resources::packet::check::Check;
 
 use super::row::Row;
 
-/// If more addresses of the internet try one port and nothing else, they are bots, although the port has a listener.
+/// If more strangers than this try a port with a listener, those that try only this port count as bots.
 const STRANGERS_OF_PORT_MAX: usize = 3;
 
 /// What the host knows besides the flows.
@@ -30,12 +33,13 @@ struct Attempts {
     /// The ports with a listener.
     listening: BTreeSet<(u8, u16)>,
     has_other_port: bool,
-    /// The number of flows to the other ports that an ordinary client would not have.
+    /// The number of flows to ports without a listener, except those that an ordinary client can have too.
     probes: usize,
 }
 
 impl Scans {
-    /// A scanner does not know which ports have a listener, so only its attempts at the other ports give it away.
+    /// Finds the scanners among the clients of these rows. A scanner does not know which ports have a listener, so its attempts at the
+    /// other ports give it away.
     pub(super) fn find<'a>(rows: impl Iterator<Item = &'a Row>, known: &Known) -> Scans {
         let mut clients: BTreeMap<IpAddr, Attempts> = BTreeMap::new();
         for row in rows.filter(|row| is_denied_client(row) && !known.members.contains(&row.key.source)) {
@@ -72,6 +76,7 @@ impl Scans {
         Scans(clients.into_keys().collect())
     }
 
+    /// Whether a row belongs to a scan.
     pub(super) fn has(&self, row: &Row) -> bool {
         is_denied_client(row) && self.0.contains(&row.key.source)
     }
@@ -81,7 +86,8 @@ fn is_denied_client(row: &Row) -> bool {
     row.direction != Direction::Outgoing && row.decision.verdict != Outcome::Allow && !row.is_broadcast
 }
 
-/// The late packets of old connections have many ports too. So has an ordinary client whose way through this host another program closes.
+/// Whether a denied flow is evidence of a scan. Two kinds of flows are not, although they have many ports: the late packets of old
+/// connections, and the forwarded packets that another program drops.
 fn can_be_probe(row: &Row) -> bool {
     let is_cut_off = row.decision.foreign.is_some() && row.direction == Direction::Forwarded;
 

@@ -1,4 +1,5 @@
-//! Decides when the recorder reads the kernel and saves the archive. An expensive listing is repeated less often.
+//! Decides when the traffic recorder reads the rule counters, lists the connections in conntrack, and saves its archive. An expensive
+//! listing is repeated less often.
 //!
 //! The cost of a listing is its CPU time. By elapsed time, every listing on a busy host would count as expensive, and queries would
 //! miss the newest flows.
@@ -16,11 +17,12 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 /// After a listing comes a pause that is this many times its cost.
 const PAUSE_FACTOR: u32 = 25;
 
-/// The interval and the pause for the further listings that show whether any connection gets past another table.
+/// The shortest interval, and the pause factor, for the extra listings while the table of another program is suspected of dropping
+/// connections. These listings show whether any connection still gets past that table.
 const SUSPECT_INTERVAL: Duration = Duration::from_secs(2);
 const SUSPECT_PAUSE_FACTOR: u32 = 200;
 
-/// A cheaper listing is repeated for each query, without a pause.
+/// A listing that costs less than this is repeated for each query, without a pause.
 const CHEAP_LISTING: Duration = Duration::from_millis(50);
 
 const SAVE_INTERVAL: Duration = Duration::from_secs(3_600);
@@ -56,11 +58,12 @@ impl Schedule {
         self.counters = reading;
     }
 
+    /// Notes that packets have passed, so that there may be new connections.
     pub(super) fn packets_passed(&mut self) {
         self.connection_count = None;
     }
 
-    /// `count` is the kernel's present number of connections.
+    /// Whether to list the connections now. `count` is the kernel's present number of connections.
     pub(super) fn are_connections_due(&self, now: Instant, has_policy_changed: bool, count: u64) -> bool {
         let may_have_new = match self.connection_count {
             None => true,

@@ -1,7 +1,7 @@
-//! Decides which flows have stopped working during the open trial.
+//! Decides which flows have stopped working during the open trial. `--keep-if-quiet` decides from them whether to keep the trial.
 //!
-//! A flow has stopped if it has worked before, and the kernel has dropped a new attempt since the trial began. The evaluator only
-//! leaves out what is denied without the trial too, and names the cause. So a drop that it does not expect is listed as well.
+//! A flow has stopped if it has worked before, and the kernel has dropped a new attempt since the trial began. The evaluator only leaves
+//! out what is denied without the trial too, and names the cause. So a drop that it does not expect is listed as well.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,18 +12,20 @@ use super::decisions::TrialEffect;
 use super::records::Records;
 use super::trial_drops::{Attempts, FLOWS_MAX, TrialDrops};
 
+/// The reasons why a result can be incomplete. Each follows the name of the host.
 const FLOODED: &str = "has dropped too many packets to look at all of them";
 const INCOMPLETE: &str = "has had too many connections to remember which of them worked";
 
-/// What one host knows.
+/// The flows that have stopped on this host.
 pub(super) struct Finding {
     pub(super) flows: Vec<StoppedFlow>,
-    /// Why more flows can have stopped.
+    /// Why the list may be incomplete.
     pub(super) doubt: Option<String>,
 }
 
 impl Finding {
-    /// Adds the connected clients that have no dropped attempt. The error says why they are unknown.
+    /// Adds the clients that are connected and could not connect again, unless they are listed already. The error says why they are
+    /// unknown.
     pub(super) fn add_connected(&mut self, connected: Result<Vec<StoppedFlow>, String>, records: &Records) {
         let dropped =
             BTreeSet::from_iter(self.flows.iter().map(|stopped| before_nat(&stopped.flow, records).key));
@@ -44,7 +46,8 @@ pub(super) struct TrialJudge {
 }
 
 impl TrialJudge {
-    /// `evaluate` returns the effect of the trial on each flow. The records must have a listing of the connections during the trial.
+    /// Finds the stopped flows among the `drops`. `evaluate` returns the effect of the trial on each flow. The records must have a listing
+    /// of the connections from the time of the trial.
     pub(super) fn find(
         &mut self,
         now: u32,
@@ -52,15 +55,16 @@ impl TrialJudge {
         records: &Records,
         evaluate: impl FnOnce(&[Flow]) -> Result<Vec<TrialEffect>, String>,
     ) -> Result<Finding, String> {
-        // Scans would fill the memory during a long trial.
+        // Forget the attempts that have never worked, because scans would fill the memory during a long trial.
         if records.worked.is_complete() {
             drops.attempts.retain(|_, attempts| records.last_worked(now, &attempts.row).is_some());
         }
 
+        // The evaluator needs each flow as its client has sent it, before NAT.
         let dropped = Vec::from_iter(drops.attempts.values().map(|attempts| flow(now, attempts, records)));
         let sent = Vec::from_iter(dropped.iter().map(|flow| before_nat(flow, records)));
         let unsampled = of_busy_sources(drops, records, &sent);
-        self.learn(sent.iter().chain(&unsampled), evaluate)?;
+        self.evaluate_new(sent.iter().chain(&unsampled), evaluate)?;
 
         let mut finding = Finding { flows: Vec::new(), doubt: None };
         for (flow, sent) in dropped.into_iter().zip(&sent) {
@@ -73,6 +77,8 @@ impl TrialJudge {
                 Some(cause) if flow.answered_seconds_ago.is_some() => {
                     finding.flows.push(StoppedFlow { flow, cause });
                 }
+
+                // This flow is not known to have worked, but the record of such flows may lack it.
                 Some(StopCause::SideEffect | StopCause::RemovedRule) => {
                     finding.doubt = Some(INCOMPLETE.to_owned())
                 }
@@ -86,7 +92,8 @@ impl TrialJudge {
         Ok(finding)
     }
 
-    fn learn<'a>(
+    /// Evaluates those of the flows whose effect is not known yet.
+    fn evaluate_new<'a>(
         &mut self,
         flows: impl Iterator<Item = &'a Flow>,
         evaluate: impl FnOnce(&[Flow]) -> Result<Vec<TrialEffect>, String>,
@@ -102,7 +109,7 @@ impl TrialJudge {
         Ok(())
     }
 
-    /// `None` if the trial has nothing to do with the drop.
+    /// How the trial has caused the drop of a flow. `None` if the trial has nothing to do with it.
     fn cause(&self, key: &Key, dropped_by: &Decision) -> Option<StopCause> {
         match self.effects.get(key)? {
             TrialEffect::DeniedAnyway => None,
@@ -114,6 +121,7 @@ impl TrialJudge {
         }
     }
 
+    /// Whether the trial stops a flow in another way than with a denial that the operator has added on purpose.
     fn may_surprise(&self, key: &Key) -> bool {
         matches!(self.effects.get(key), Some(TrialEffect::Stops(cause)) if *cause != StopCause::AddedDenial)
     }
@@ -130,12 +138,14 @@ fn flow(now: u32, Attempts { row, count, first, last }: &Attempts, records: &Rec
     }
 }
 
+/// The flow as its client has sent it.
 fn before_nat(flow: &Flow, records: &Records) -> Flow {
     let key = records.worked.translated_from(&flow.key).unwrap_or(flow.key);
     Flow::new(flow.direction, key, Decision::default())
 }
 
-/// The flows that have worked, and whose samples the other packets of their sources can have displaced.
+/// The flows that have worked, and whose dropped packets may be missing from the samples, because their source has sent more than the
+/// kernel samples.
 fn of_busy_sources(drops: &TrialDrops, records: &Records, sampled: &[Flow]) -> Vec<Flow> {
     let sampled = BTreeSet::from_iter(sampled.iter().map(|flow| flow.key));
     let keys = records.worked.keys().filter(|key| drops.is_busy(key.source) && !sampled.contains(key));

@@ -1,4 +1,8 @@
-//! The attempts to connect that the kernel has dropped since the open trial began, and whether their samples are complete.
+//! Collects the attempts to connect that the kernel has dropped since the open trial began. `stopped_working` compares them with the flows
+//! that worked before.
+//!
+//! The kernel limits how many dropped packets it samples, in total and for each source. So this file also notes when samples may be
+//! missing, because the absence of drops then proves nothing.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -10,11 +14,13 @@ use super::row::Row;
 /// Upper limit for the dropped flows, and for their sources.
 pub(super) const FLOWS_MAX: usize = 5_000;
 
-/// The kernel omits samples only after a burst of 1,000, or of 100 from one source. A burst can fall into two seconds.
+/// From this number of samples in a second, some may be missing. The kernel omits samples after a burst of 1,000, which can fall into two
+/// seconds.
 const FLOOD_SAMPLES: u32 = 500;
+/// From this number of samples of one source, some of that source may be missing. It is the kernel's burst for each source.
 const BUSY_SOURCE_SAMPLES: u32 = 100;
 
-/// Times are seconds of the archive.
+/// The drops during one trial. Times are seconds on the recorder's clock.
 #[derive(Default)]
 pub(super) struct TrialDrops {
     /// The revision that has created the trial.
@@ -29,9 +35,10 @@ pub(super) struct TrialDrops {
     samples_in_second: u32,
 }
 
+/// The dropped attempts of one flow, with the times of the first and the last.
 #[derive(Clone)]
 pub(super) struct Attempts {
-    /// It has the decision about the last attempt.
+    /// The row of the last attempt, with its decision.
     pub(super) row: Row,
     pub(super) count: u64,
     pub(super) first: u32,

@@ -1,4 +1,5 @@
-//! The flows that have worked in the last hour. Denied packets take no room here, so a flood of them cannot displace a client.
+//! Remembers which flows have worked in the last hour. A denied flow that is found here has stopped working, which matters more to the
+//! operator than a scan. Denied packets take no room here, so a flood of them cannot displace a client.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -12,9 +13,9 @@ use crate::connections::messages::flow_key;
 /// The memory of one flow, with its share of the tree.
 const FLOW_BYTES: usize = 130;
 
-/// Times are seconds of the archive.
+/// The flows that have worked. Times are seconds on the recorder's clock.
 pub(super) struct Worked {
-    /// The rules for forwarded packets see a flow after its translation, so a translated flow has two entries.
+    /// A flow with NAT has two entries, before and after its translation, because the rules for forwarded packets see the latter.
     flows: BTreeMap<Key, Success>,
     flows_max: usize,
     /// When a flow was last omitted.
@@ -23,6 +24,7 @@ pub(super) struct Worked {
 
 #[derive(Clone, Copy)]
 pub(super) struct Success {
+    /// When the flow has last worked.
     pub(super) last: u32,
     /// The flow as its client sends it.
     before_nat: Key,
@@ -33,7 +35,8 @@ impl Worked {
         Worked { flows: BTreeMap::new(), flows_max: bytes / FLOW_BYTES, lost: None }
     }
 
-    /// Strangers get only half of the room, so that they cannot hide the others.
+    /// Notes that a connection works. Strangers, which are public addresses of no member, get only half of the room, so that they cannot
+    /// displace the others.
     pub(super) fn add(&mut self, now: u32, connection: &Connection, is_stranger: bool) {
         let room = if is_stranger { self.flows_max / 2 } else { self.flows_max };
         let before_nat = flow_key(connection);
@@ -51,6 +54,7 @@ impl Worked {
         }
     }
 
+    /// Notes that there was no room for a flow.
     pub(super) fn omit(&mut self, now: u32) {
         self.lost = Some(now);
     }
@@ -66,8 +70,8 @@ impl Worked {
         self.flows.get(key).copied()
     }
 
-    /// The flow that has worked and that NAT has turned into this one. A client can also try the target of a forward directly, which
-    /// gives the same key.
+    /// The flow before NAT, if this key is the translation of a flow that has worked. A client that tries the target of a forward directly
+    /// has the same key.
     pub(super) fn translated_from(&self, key: &Key) -> Option<Key> {
         self.get(key).map(|success| success.before_nat).filter(|dialled| dialled != key)
     }

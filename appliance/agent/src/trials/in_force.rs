@@ -1,4 +1,7 @@
-//! Since when this host enforces a trial, and which TCP connections it had then.
+//! Tracks the trial that this host enforces: since when, and which TCP connections were open at that moment.
+//!
+//! A trial is a change that reverts unless it is confirmed. An open connection survives any change, so only a connection that is newer than
+//! the trial proves that the operator can still log in.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,13 +25,17 @@ pub struct TrialInForce {
     pub connections: Option<BTreeSet<TcpConnection>>,
 }
 
-/// Follows the reports of the dataplane until they end. Passes them on to `counted`, with the connections that a trial has left.
+/// Follows the reports of the dataplane until they end, and publishes the trial in `in_force`.
+///
+/// It also passes each report on to `counted`. If a trial has ended without a confirmation, that report gets the number of connections that
+/// were opened during the trial and are still open.
 pub(crate) async fn follow(
     mut report: watch::Receiver<NodeReportStatus>,
     always_open: watch::Receiver<AlwaysOpen>,
     in_force: watch::Sender<Option<Arc<TrialInForce>>>,
     counted: watch::Sender<NodeReportStatus>,
 ) {
+    // The name of the trial that has ended last, and the number of connections that it has left open.
     let mut left = None;
     loop {
         let mut status = report.borrow_and_update().clone();
@@ -38,12 +45,14 @@ pub(crate) async fn follow(
             let ended = in_force.send_replace(enforced.map(|trial| Arc::new(TrialInForce::now(trial))));
             left = ended.map(|ended| (ended.name.clone(), ended.new_connections(&always_open.borrow())));
         }
+
         if let (Some(trial), Some((name, count))) = (&mut status.trial, &left)
             && trial.name == *name
             && trial.state != TrialState::Confirmed
         {
             trial.connections = *count;
         }
+
         counted.send_replace(status);
         if report.changed().await.is_err() {
             return;
@@ -51,7 +60,7 @@ pub(crate) async fn follow(
     }
 }
 
-/// A disarmed host accepts each login, so it cannot check a confirmation.
+/// The trial in force according to a report. A disarmed host has none: it accepts each login, so it cannot check a confirmation.
 fn enforced_trial(report: &NodeReportStatus) -> Option<&TrialReport> {
     let trial = report.trial.as_deref().filter(|trial| trial.state == TrialState::InForce);
     trial.filter(|_| report.state != EnforcementState::Disarmed)
@@ -78,7 +87,9 @@ impl TrialInForce {
         let connections = established();
         let connections =
             connections.inspect_err(|error| tracing::warn!("cannot list TCP connections: {error}"));
-        let (name, revision) = (trial.name.clone(), trial.revision.unwrap_or_default());
+
+        let name = trial.name.clone();
+        let revision = trial.revision.unwrap_or_default();
         TrialInForce { name, revision, since: Instant::now(), connections: connections.ok() }
     }
 

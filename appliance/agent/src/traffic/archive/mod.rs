@@ -1,6 +1,9 @@
-//! What a host keeps over days: one row for each peer and port, and the last match of each rule.
+//! The traffic that a host keeps for 35 days, in memory and in a file: one entry for each peer and port, and the last match of each rule.
+//! Rules are suggested from the former, and unused rules are found with the latter.
 //!
-//! Times are seconds on a line that continues across restarts. It does not follow the clock, which can jump on a device.
+//! A flow is *answered* if its server has replied. A *stranger* is a public address that belongs to no member.
+//!
+//! Times are seconds of a counter that continues across restarts. It does not follow the wall clock, which can jump on a device.
 
 mod named;
 
@@ -21,19 +24,20 @@ use super::row::Row;
 /// For how long a flow is kept after its last connection.
 const SECONDS_KEPT: u32 = 35 * 24 * 60 * 60;
 
-/// One port keeps so many addresses of the internet apart, for each thousand flows that there is room for.
+/// How many strangers at one port keep an entry of their own when the archive is full, for each thousand flows that it has room for.
 const STRANGERS_PER_THOUSAND: usize = 16;
 
-/// After it was in vain, the next attempt to make room waits for this time.
+/// The pause after an attempt to make room that has freed too little.
 const FULL_SECONDS: u32 = 60;
 
 /// The memory of one flow, with its share of the tree and of the file while it is written.
 const FLOW_BYTES: usize = 250;
 
-/// Besides the flows with an address, there is room for one with a DNS name for each of this number.
+/// The flows with a DNS name have room of their own: one for this many flows with an address.
 const FLOWS_PER_NAMED: usize = 4;
 
-/// Whether it is outgoing, the peer, the protocol and the port.
+/// Identifies a flow: whether it is outgoing, the peer, the protocol and the port. The peer is `None` in an entry that many strangers
+/// share.
 type FlowKey = (bool, Option<IpAddr>, u8, u16);
 
 /// The matches of one rule. In an answer, the times are ages.
@@ -48,16 +52,18 @@ pub struct RuleUse {
     pub since: u32,
     #[serde(rename = "l", skip_serializing_if = "Option::is_none")]
     pub last: Option<u32>,
+    /// A hash of the rule, which shows when the rule has changed.
     #[serde(rename = "h", skip_serializing_if = "Option::is_none")]
     content: Option<u32>,
 }
 
+/// The content of the file.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct File {
-    /// The clock when it was saved.
+    /// The wall clock when the file was saved, in seconds since 1970.
     clock: u64,
-    /// Its `seconds` are the time when it was saved.
+    /// The flows. Its field `seconds` is the time of the archive when the file was saved.
     observation: Observation,
     rules: Vec<RuleUse>,
     lost: Option<u32>,
@@ -68,6 +74,7 @@ pub(super) struct Archive {
     flows: BTreeMap<FlowKey, Observed>,
     flows_max: usize,
     named: NamedFlows,
+    /// No attempt to make room is made before this time.
     full_until: u32,
     /// When an answered flow was last omitted.
     pub(super) lost: Option<u32>,
@@ -82,25 +89,27 @@ impl Archive {
         let read = files::read_json::<File>(path)
             .inspect_err(|error| tracing::warn!("the traffic of the last days is lost: {error}"));
         let File { clock: saved, observation, rules, lost } = read.ok().flatten().unwrap_or_default();
+
+        // How long the node was stopped. It counts as zero if the clock was not set.
         let stopped = if Time(saved) < EARLIEST.into() {
             0
         } else {
             clock.0.saturating_sub(saved).min(SECONDS_KEPT.into()) as u32
         };
-        let (saved_at, mut archive) = (
-            observation.seconds.min(u32::MAX / 2),
-            Archive { flows_max: bytes / FLOW_BYTES, lost, ..Archive::default() },
-        );
+        let saved_at = observation.seconds.min(u32::MAX / 2);
 
+        let mut archive = Archive { flows_max: bytes / FLOW_BYTES, lost, ..Archive::default() };
         archive.named = NamedFlows::new(observation.named, archive.flows_max / FLOWS_PER_NAMED);
         archive
             .flows
             .extend(observation.flows.into_iter().take(archive.flows_max).map(|flow| (key(&flow), flow)));
-        // A rule was not watched while the node was stopped.
+
+        // The time in which the node was stopped does not count for the age of a rule, because nobody has watched its matches.
         let later = |time: u32| time.min(saved_at) + stopped;
         archive
             .rules
             .extend(rules.into_iter().map(|rule| (rule.id, RuleUse { since: later(rule.since), ..rule })));
+
         archive.expire(saved_at + stopped);
         (archive, saved_at + stopped)
     }
@@ -149,12 +158,15 @@ impl Archive {
         if let Some(name) = &row.domain {
             return self.add_named(now, name, row, counts);
         }
+
         let Some(key @ (is_outgoing, peer, protocol, port)) = key_of(row) else { return };
         if !self.flows.contains_key(&key) {
+            // A peer with many unanswered ports is a scanner, and gets no further entries.
             let unanswered = || self.of_peer(is_outgoing, peer).filter(|flow| flow.answered == 0).count();
             if counts.answered == 0 && unanswered() > SCAN_PORTS {
                 return;
             }
+
             if self.flows.len() >= self.flows_max && now >= self.full_until {
                 self.make_room();
                 let has_succeeded = self.flows.len() < self.flows_max * 7 / 8;
@@ -165,6 +177,7 @@ impl Archive {
                 return;
             }
         }
+
         let new = Observed {
             is_outgoing,
             peer,
@@ -183,8 +196,10 @@ impl Archive {
             .map(|(_, flow)| flow)
     }
 
-    /// Forgets the scans and the attempts of the peers that were silent for the longest time. Each is judged as a whole, because only its
-    /// attempts show that it is a scanner. If a port has very many other strangers, they share one flow.
+    /// Frees entries of strangers, and of peers that were never answered, beginning with the peers that were silent for the longest time.
+    ///
+    /// Their scans and unanswered attempts are forgotten. A peer is judged with all its flows, because only these together show that it is
+    /// a scanner. The flows that need a rule stay, but if a port has very many of them, the further ones share one entry.
     fn make_room(&mut self) {
         let flows: Vec<Observed> = self.flows.values().copied().collect();
         let mut peers: Vec<&[Observed]> = flows
@@ -194,24 +209,24 @@ impl Archive {
             flows.iter().all(|flow| flow.peer.is_some() && (flow.is_stranger || flow.answered == 0))
         });
         peers.sort_unstable_by_key(|flows| flows.iter().map(|flow| flow.last).max());
-        let (mut kept, kept_max) = (
-            BTreeMap::<FlowKey, usize>::new(),
-            (self.flows_max * STRANGERS_PER_THOUSAND / 1_000).max(PUBLIC_PEERS_MAX),
-        );
-        // The newest can be in the middle of a scan.
+
+        let kept_max = (self.flows_max * STRANGERS_PER_THOUSAND / 1_000).max(PUBLIC_PEERS_MAX);
+        let mut kept_by_port = BTreeMap::<FlowKey, usize>::new();
+
+        // The newest quarter of the peers stays, because they can be in the middle of a scan.
         for flows in &peers[..(peers.len() * 3).div_ceil(4)] {
             let scan = Observed::scan_attempts(flows.iter());
             for flow in *flows {
                 let shared = Observed { peer: None, attempts: 0, answered: 0, ..*flow };
                 if flow.is_needed(scan) {
-                    let count = kept.entry(key(&shared)).or_default();
+                    let count = kept_by_port.entry(key(&shared)).or_default();
                     *count += 1;
                     if *count <= kept_max {
                         continue;
                     }
                     let sum = self.flows.entry(key(&shared)).or_insert(shared);
-                    (sum.answered, sum.last) =
-                        (sum.answered.saturating_add(flow.answered), sum.last.max(flow.last));
+                    sum.answered = sum.answered.saturating_add(flow.answered);
+                    sum.last = sum.last.max(flow.last);
                 }
                 self.flows.remove(&key(flow));
             }
@@ -227,12 +242,15 @@ impl Archive {
         flow.filter(|flow| flow.answered > 0).map(|flow| now.saturating_sub(flow.last))
     }
 
+    /// The flows that were seen within the last `seconds`, with ages in place of times.
     pub(super) fn observation(&self, now: u32, seconds: u32) -> Observation {
         let aged = |flow: &Observed| {
             let last = now.saturating_sub(flow.last);
             (last <= seconds).then_some(Observed { last, ..*flow })
         };
-        let (flows, named) = (self.flows.values().filter_map(aged).collect(), self.named.list(aged));
+        let flows = self.flows.values().filter_map(aged).collect();
+        let named = self.named.list(aged);
+
         let seconds = now.min(seconds).min(SECONDS_KEPT);
         Observation {
             seconds,
@@ -244,7 +262,8 @@ impl Archive {
         }
     }
 
-    /// Keeps only these rules, each with a hash of its content. One with another content begins again.
+    /// Sets the rules whose matches are recorded. `contents` has a hash of each rule, by id. A rule whose hash has changed is counted from
+    /// zero.
     pub(super) fn set_rules(&mut self, now: u32, contents: &BTreeMap<u32, u32>) {
         let before = self.rules.len();
         self.rules.retain(|id, rule| contents.get(id) == rule.content.as_ref());
@@ -262,11 +281,13 @@ impl Archive {
     /// Notes that a rule has matched, or that a connection is open that it has allowed.
     pub(super) fn matched(&mut self, now: u32, id: u32, packets: u64) {
         if let Some(rule) = self.rules.get_mut(&id) {
-            (rule.packets, rule.last, self.is_changed) =
-                (rule.packets.saturating_add(packets), Some(now), true);
+            rule.packets = rule.packets.saturating_add(packets);
+            rule.last = Some(now);
+            self.is_changed = true;
         }
     }
 
+    /// The matches of the rules with these ids, or of all rules, with ages in place of times.
     pub(super) fn usage(&self, now: u32, ids: Option<&[u32]>) -> Vec<RuleUse> {
         let age = |time: u32| now.saturating_sub(time);
         let aged = |rule: &RuleUse| RuleUse {
@@ -303,7 +324,7 @@ fn key(flow: &Observed) -> FlowKey {
     (flow.is_outgoing, flow.peer, flow.protocol, flow.port)
 }
 
-/// `None` for a flow that needs no rule of the host.
+/// The key under which a row is archived. `None` for a flow that needs no rule of the host.
 fn key_of(Row { key, direction, decision, .. }: &Row) -> Option<FlowKey> {
     let is_always_open =
         matches!(decision.check, Some(Check::Failsafe | Check::Cluster | Check::ProtectedHost));

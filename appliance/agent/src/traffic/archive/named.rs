@@ -1,4 +1,5 @@
-//! The outgoing flows to servers with a DNS name. Their addresses can change by the minute, so the name identifies them.
+//! The part of the traffic archive that has the outgoing flows to servers with a DNS name. The addresses of such a server can change by the
+//! minute, so the name identifies the flow.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,8 @@ impl NamedFlows {
         self.flows.get(&(name.to_owned(), key.protocol, key.port))
     }
 
-    /// The flow, which may be new. A new one replaces one that was never answered if there is no room; `None` if all were.
+    /// Returns the flow, and adds it if it is new. If there is no room, it replaces the oldest flow that never got a reply. `None` if there
+    /// is no such flow.
     pub(super) fn get_or_add(&mut self, name: &str, key: &Key) -> Option<&mut Observed> {
         if self.flows.len() >= self.flows_max && self.get(name, key).is_none() {
             let unanswered = self.flows.iter().filter(|(_, flow)| flow.answered == 0);

@@ -1,4 +1,6 @@
-//! Tells a ban in iptables-legacy from an outage. The kernel does not say which of those rules has dropped a packet.
+//! Finds out whether a packet that iptables-legacy has dropped belongs to a banned client, as with fail2ban. A ban is intended, whereas
+//! another drop can be an outage. The kernel does not say which legacy rule has dropped a packet, so this file runs iptables to list the
+//! bans.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,18 +15,20 @@ use tokio::time::timeout;
 /// For how long a ban is remembered. A banned client can keep trying for hours.
 const KEPT_SECONDS: u32 = 60;
 
-/// The recorder waits for iptables, which can wait for its lock.
+/// Time limit for iptables, which can wait for its lock. The recorder is blocked meanwhile.
 const TIME_LIMIT: Duration = Duration::from_secs(2);
 
 /// The bans of the clients that were recently looked up. At most one is added in each second.
 #[derive(Default)]
 pub(super) struct LegacyBans {
+    /// The time of the lookup and the bans, by client.
     by_client: BTreeMap<IpAddr, (u32, Vec<ForeignBan>)>,
+    /// The second in which iptables has last run.
     last_listing: Option<u32>,
 }
 
 impl LegacyBans {
-    /// Whether a ban may have dropped this packet. That is also the result until the next listing is due.
+    /// Whether a ban may have dropped this packet. iptables runs at most once a second, and if it cannot run again yet, the result is true.
     pub(super) fn may_explain(&mut self, now: u32, packet: &Packet, network: &HostNetwork) -> bool {
         let client = packet.source.ip();
         let explain = |bans: &[ForeignBan]| bans.iter().any(|ban| ban.stops(packet, network));

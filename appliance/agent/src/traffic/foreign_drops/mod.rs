@@ -1,8 +1,12 @@
-//! Records the first packets that other tables drop as denied flows, and publishes the [`problems`] among them, together with
-//! the [`predictions`].
+//! Records the connections that the tables of other programs drop, such as those of Docker or ufw, and publishes the ones that are a
+//! problem for a rule of ours.
 //!
-//! The dataplane sends samples only while some table drops packets. So the end of a problem is also found in the other table
-//! itself, and in the new connections that the kernel tracks.
+//! The dataplane sends the first packets of connections, each with its fate. A dropped one becomes a denied flow. [`problems`] decides
+//! which drops are a problem; until then they are *suspects*. [`predictions`] has the problems that are known before any packet, from the
+//! policy of a forward chain.
+//!
+//! The dataplane sends samples only while some table drops packets. So the end of a problem is also found in the other table itself, and in
+//! the new connections that the kernel tracks.
 
 mod legacy_bans;
 mod predictions;
@@ -75,6 +79,7 @@ impl ForeignDrops {
         self.problems.has_suspects()
     }
 
+    /// Records a first packet that another table has dropped, or that has passed all tables.
     pub(super) fn add(&mut self, now: u32, first: FirstPacket, decider: &mut Decider, records: &mut Records) {
         let flow = flow_key(&Connection::of_flow(&first.flow));
         let mut packet = packet(&first, &records.network);
@@ -110,14 +115,15 @@ impl ForeignDrops {
         records.add(now, &row, Counts { samples: 1, ..Counts::default() });
     }
 
-    /// Our own table drops most packets of a scan.
+    /// Passes the packets that our own table has dropped to the detection of scans, because our table drops most packets of a scan.
     pub(super) fn add_own_drops(&mut self, now: u32, samples: &[Sample]) {
         for sample in samples.iter().filter(|sample| sample.denied_by.is_some()) {
             self.problems.note_closed_port(now, flow_key(&Connection::of_flow(&sample.flow)));
         }
     }
 
-    /// Takes the connections that are new since the last listing. The kernel lists none whose first packet was dropped.
+    /// Notes the connections that are new since the last listing. They have passed all tables, because the kernel lists no connection whose
+    /// first packet was dropped.
     pub(super) fn add_connections<'a>(
         &mut self,
         now: u32,
@@ -149,7 +155,7 @@ impl ForeignDrops {
         }
     }
 
-    /// Publishes the problems if they have changed.
+    /// Reads the suspected tables, at most once a second, and publishes the problems if they have changed.
     pub(super) fn review(&mut self, now: u32, decider: &mut Decider) {
         if std::mem::replace(&mut self.reviewed, now) != now {
             self.problems.review(now, |by| {

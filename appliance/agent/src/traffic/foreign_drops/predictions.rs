@@ -1,4 +1,6 @@
-//! Delays the problems that are known before the first packet. After a start of Docker, they exist until the node has added its rules.
+//! Delays the report of a *predicted* problem: a rule of ours that the forward chain of another program is going to stop, although no
+//! packet has shown it yet. Such a problem can be brief. After a start of Docker, for example, it exists only until the node has added its
+//! rules.
 
 use appliance_resources::host::drop_problem::{DROP_PROBLEMS_MAX, DropProblem};
 
@@ -14,6 +16,7 @@ impl Predictions {
         self.0.is_empty()
     }
 
+    /// Replaces the problems. One that is already known keeps the time of its beginning.
     pub(super) fn set(&mut self, now: u32, problems: &[DropProblem]) {
         let with_beginning = |problem: &DropProblem| {
             let known = self.0.iter().find(|(known, _)| known == problem);
@@ -22,6 +25,7 @@ impl Predictions {
         self.0 = problems.iter().take(DROP_PROBLEMS_MAX).map(with_beginning).collect();
     }
 
+    /// The problems that have lasted long enough to be reported.
     pub(super) fn settled(&self, now: u32) -> Vec<DropProblem> {
         let settled = self.0.iter().filter(|(_, since)| now >= since + SETTLE_SECONDS);
         settled.map(|(problem, _)| problem.clone()).collect()

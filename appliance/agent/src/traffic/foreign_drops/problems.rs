@@ -1,7 +1,11 @@
-//! Decides when the drops of another program are a problem: a rule of ours names the connections, a client keeps trying, and no
-//! new connection gets through. Bans, scans and the isolation of containers are intended.
+//! Decides when the drops of another program are a problem: a rule of ours allows the connections, a client keeps trying, and no new
+//! connection gets through. An example is `allow 443/tcp` on a host where ufw drops that port. Bans, scans and the isolation of containers
+//! are intended, and so are no problem.
 //!
-//! Nothing here reads the kernel or a clock. Times are seconds of the recorder.
+//! After the first drop, the connections that our rule names are a *suspect*. The `State` of a suspect says whether it has become a
+//! problem.
+//!
+//! Nothing here reads the kernel or a clock. Times are seconds on the recorder's clock.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -15,8 +19,8 @@ use appliance_resources::packet::Packet;
 
 use super::scanners::Scanners;
 
-/// A client keeps trying if it loses so many packets over at least so many seconds, for one of these pairs. The first attempts of a
-/// slow client only start the trace, so two further ones must be enough.
+/// Pairs of packets and seconds. A client keeps trying if it loses 3 packets over at least 2 seconds, or 2 over at least 3. The first
+/// attempts of a slow client only make the dataplane start its trace, so two further ones must be enough.
 const REPEATED: [(u32, u32); 2] = [(3, 2), (2, 3)];
 
 /// After a pause of this length, the attempts of a client are counted from zero.
@@ -64,6 +68,7 @@ pub(super) enum RuleState {
     InTable(u64),
 }
 
+/// The connections of one of our rules, after another program has dropped one of them.
 struct Suspect {
     state: State,
     cause: Cause,
@@ -74,19 +79,19 @@ struct Suspect {
 }
 
 enum State {
-    /// No client has tried often enough.
+    /// No client has tried often enough. The map has the attempts of each.
     Counting(BTreeMap<IpAddr, Client>),
-    /// The client of the example has, but the rule that drops it is not known. So it can be a ban.
+    /// One client keeps trying, but its packets are dropped outside of nftables, by an unknown rule that can be a ban. The map has the
+    /// other clients.
     Unconfirmed(BTreeMap<IpAddr, Client>),
+    /// A client keeps trying, and nothing gets through.
     Problem,
     /// This flow has got through, so the other program drops only a part of the connections.
-    Passing {
-        flow: Key,
-        seen: u32,
-    },
+    Passing { flow: Key, seen: u32 },
 }
 
-/// The dropped packets of one client. The lowest value is the furthest from a problem.
+/// The dropped packets of one client, with the times of the last and the first. In the derived order, the client that is furthest from a
+/// problem comes first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Client {
     attempts: u32,
@@ -94,10 +99,11 @@ struct Client {
     first: u32,
 }
 
+/// The rule of the other program that drops the packets.
 struct Cause {
     by: ForeignDrop,
     last_drop: u32,
-    /// `None` until it has been read.
+    /// What the kernel has of the rule. `None` until its table has been read.
     rule: Option<RuleState>,
     /// When its table has changed, unless it has dropped a packet since.
     changed: Option<u32>,
@@ -158,7 +164,7 @@ impl Problems {
         true
     }
 
-    /// Decides about the clients that keep trying at a filter without a table. It must follow each [`Problems::dropped`].
+    /// Decides about each `Unconfirmed` suspect: it is a problem unless its client is banned. Call this after each [`Problems::dropped`].
     pub(super) fn confirm(&mut self, mut is_banned: impl FnMut(&Packet) -> bool) {
         for Suspect { state, example, .. } in self.suspects.values_mut() {
             if let State::Unconfirmed(others) = state {
@@ -215,8 +221,10 @@ impl Problems {
     }
 }
 
-/// The policy of Docker's FORWARD chain is no isolation, because it also drops what has nothing to do with containers. And the user
-/// of a port forward, or of a rule that names the bridge, has asked for exactly this target.
+/// Whether a container program drops these connections on purpose, to isolate its containers.
+///
+/// The default policy of Docker's FORWARD chain does not count, because it also drops what has nothing to do with containers. Neither does
+/// a drop against a port forward, or against a rule that names the bridge, because the user has asked for exactly this target.
 fn is_isolation(by: &ForeignDrop, named: &NamedConnections) -> bool {
     let is_of_containers = by.program.as_deref().is_some_and(|program| CONTAINER_PROGRAMS.contains(&program));
     let is_port_forward = nat_name(&named.name).is_some() && named.direction == Direction::Incoming;
@@ -257,6 +265,7 @@ impl Suspect {
         }
     }
 
+    /// Takes the present state of the dropping rule, and notes whether its table has changed.
     fn follow_table(&mut self, now: u32, rule: RuleState) {
         let earlier = self.cause.rule.replace(rule);
         let has_changed = earlier.map_or(rule == RuleState::Gone, |earlier| earlier != rule);

@@ -1,4 +1,5 @@
-//! Tells a port scan from the attempts of a client. A scanner repeats its packets too, but tries many ports of a server at once.
+//! Recognises port scans among the dropped packets, so that a scan is not taken for a client that another program locks out. A scanner
+//! repeats its packets like a client, but tries many ports of a server at once.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
