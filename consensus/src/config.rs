@@ -1,4 +1,4 @@
-//! The settings of one member.
+//! The settings of one member of the Raft cluster, the fixed limits of its messages, and their translation into the settings of raft-rs.
 
 use std::{path::PathBuf, time::Duration};
 

@@ -2,6 +2,9 @@
 //!
 //! Raft's own messages are sent as they are, except snapshots: raft's message has only the index and the term, and the
 //! state is streamed beside it. The other kinds carry requests to the leader, its refusals, and a member's status.
+//!
+//! A *replica* is a node outside of the raft group. It gets the committed entries from one member, its *source*. The nodes also use these
+//! connections for their reports to the leader, and for questions to each other.
 
 use std::{
     fmt, io,
@@ -210,7 +213,7 @@ pub(crate) struct ReplicaUpdate {
     pub(crate) last: u64,
 }
 
-/// What replicas need that have all entries up to `after`. Most of them need the same.
+/// The update for all replicas that have the entries up to `after`. Most replicas are at the same entry, so they share one update.
 #[derive(Debug, Default)]
 pub(crate) struct SharedUpdate {
     pub(crate) after: u64,

@@ -1,4 +1,5 @@
-//! Stops a member with a panic, reads the message of a caught panic, and locks mutexes that a panic has poisoned.
+//! Helpers for panics. After a failure of the disk or of the state machine, a member stops by a panic, which the raft thread catches and
+//! reports as the reason.
 
 use std::{
     any::Any,

@@ -14,7 +14,7 @@ use tokio::{
 
 use crate::{
     config::COMMAND_BYTES_MAX,
-    driver::input::{Input, InputSender, QueueFull, SendError},
+    driver::input::{EnqueueError, Input, InputSender, QueueFull},
     error::{ChangeError, ProposeError, ReadError, StopReason},
     message::{Incoming, IncomingPayload, LeaderRequest, MemberChange, ReplicaUpdate, SharedUpdate},
     status::{Roles, Status},
@@ -90,8 +90,8 @@ impl Raft {
         let (waiter, answer) = oneshot::channel();
         match self.inputs.try_send(input(waiter)) {
             Ok(()) => answer.await.unwrap_or(Err(unanswered)),
-            Err(SendError::Full) => Err(full),
-            Err(SendError::Stopped) => Err(stopped),
+            Err(EnqueueError::Full) => Err(full),
+            Err(EnqueueError::Stopped) => Err(stopped),
         }
     }
 
@@ -140,8 +140,8 @@ impl Raft {
     fn send(&self, input: Input) -> Result<(), QueueFull> {
         match self.inputs.try_send(input) {
             // A message to a stopped member is lost, like a message in the network. This is not an error.
-            Ok(()) | Err(SendError::Stopped) => Ok(()),
-            Err(SendError::Full) => Err(QueueFull),
+            Ok(()) | Err(EnqueueError::Stopped) => Ok(()),
+            Err(EnqueueError::Full) => Err(QueueFull),
         }
     }
 
@@ -157,13 +157,12 @@ impl Raft {
         self.send(Input::SetSource(source))
     }
 
-    /// The leader rejects this node as a member of the raft group.
+    /// Tells raft that the leader rejects this node as a member of the raft group, so that it continues as a replica.
     pub(crate) fn left_group(&self) -> Result<(), QueueFull> {
         self.send(Input::LeftGroup)
     }
 
-    /// Returns what a replica needs next that has the committed entries up to `commit`. `None`: this member is busy or has
-    /// stopped.
+    /// Returns the next update for a replica that has the committed entries up to `commit`. `None` if this member is busy or has stopped.
     pub(crate) async fn update_after(&self, commit: u64) -> Option<ReplicaUpdate> {
         let (waiter, update) = oneshot::channel();
         self.send(Input::Update { commit, waiter }).ok()?;
@@ -197,7 +196,7 @@ impl Raft {
         self.until(|roles| roles.leader == Some(id)).await;
     }
 
-    /// The same until this member is a voter or a learner.
+    /// Waits until this member is a voter or a learner; forever if it stops before.
     pub async fn until_in_group(&self) {
         self.until(|roles| !roles.is_replica).await;
     }

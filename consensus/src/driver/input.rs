@@ -13,10 +13,10 @@ use std::{
 use raft::eraftpb::MessageType;
 
 use crate::{
-    membership::requests,
+    membership::requests::RequestWaiter,
     message::{Incoming, IncomingPayload, LeaderRequest, ProposalId},
     panics::lock,
-    raft_core::{proposals, reads, replicas::UpdateWaiter},
+    raft_core::{proposals::ProposalWaiter, reads::ReadWaiter, replicas::UpdateWaiter},
 };
 
 /// Limit of queued inputs. Further ones are refused with `Busy`.
@@ -29,11 +29,11 @@ pub(crate) const INPUT_BYTES_MAX: usize = 64 * 1_024 * 1_024;
 /// An input of the raft thread.
 pub(crate) enum Input {
     /// Propose a command.
-    Propose { command: Vec<u8>, waiter: proposals::Waiter },
+    Propose { command: Vec<u8>, waiter: ProposalWaiter },
     /// Find the index for a linearizable read.
-    Read { waiter: reads::Waiter },
+    Read { waiter: ReadWaiter },
     /// Change the members or the leader.
-    Request { request: LeaderRequest, waiter: requests::Waiter },
+    Request { request: LeaderRequest, waiter: RequestWaiter },
     /// A message from another member.
     Step(Incoming),
     /// Follow this member while this node is a replica. `None`: the connection to it has ended.
@@ -53,7 +53,7 @@ pub(crate) enum Input {
 }
 
 impl Input {
-    /// Whether it can add an entry or a vote to the log. Heartbeats and reads cannot.
+    /// Whether this input can add an entry or a vote to the log. Heartbeats and reads cannot.
     pub(super) fn may_write(&self) -> bool {
         match self {
             Input::Propose { .. } | Input::Request { .. } => true,
@@ -85,7 +85,7 @@ impl Input {
 pub struct QueueFull;
 
 /// Why an input was not queued.
-pub(crate) enum SendError {
+pub(crate) enum EnqueueError {
     Full,
     /// The thread has ended.
     Stopped,
@@ -122,18 +122,18 @@ pub(crate) fn queue(inputs_max: usize) -> (InputSender, InputReceiver) {
 }
 
 impl InputSender {
-    pub(crate) fn try_send(&self, input: Input) -> Result<(), SendError> {
+    pub(crate) fn try_send(&self, input: Input) -> Result<(), EnqueueError> {
         let bytes = input.bytes();
         // The last input may exceed the limit. Otherwise an empty queue could refuse a large input.
         if bytes > 0 && self.shared.bytes.load(Ordering::Relaxed) >= INPUT_BYTES_MAX {
-            return Err(SendError::Full);
+            return Err(EnqueueError::Full);
         }
         self.shared.bytes.fetch_add(bytes, Ordering::Relaxed);
         self.queue.try_send(Box::new(input)).map_err(|error| {
             self.shared.bytes.fetch_sub(bytes, Ordering::Relaxed);
             match error {
-                TrySendError::Full(_) => SendError::Full,
-                TrySendError::Disconnected(_) => SendError::Stopped,
+                TrySendError::Full(_) => EnqueueError::Full,
+                TrySendError::Disconnected(_) => EnqueueError::Stopped,
             }
         })
     }
@@ -194,7 +194,7 @@ mod tests {
         for _ in 0..fit {
             assert!(sender.try_send(propose(COMMAND_BYTES_MAX)).is_ok());
         }
-        assert!(matches!(sender.try_send(propose(1)), Err(SendError::Full)));
+        assert!(matches!(sender.try_send(propose(1)), Err(EnqueueError::Full)));
         assert!(sender.try_send(Input::Unreachable(2)).is_ok(), "an input without bytes is accepted");
 
         while receiver.try_recv().is_some() {}
@@ -223,9 +223,9 @@ mod tests {
         for _ in 0..INPUTS_MAX {
             assert!(sender.try_send(Input::Unreachable(2)).is_ok());
         }
-        assert!(matches!(sender.try_send(propose(9)), Err(SendError::Full)));
+        assert!(matches!(sender.try_send(propose(9)), Err(EnqueueError::Full)));
         assert_eq!(sender.shared.bytes.load(Ordering::Relaxed), 0, "a refused input does not count");
         drop(receiver);
-        assert!(matches!(sender.try_send(propose(9)), Err(SendError::Stopped)));
+        assert!(matches!(sender.try_send(propose(9)), Err(EnqueueError::Stopped)));
     }
 }

@@ -48,7 +48,9 @@ pub(crate) struct Driver<M> {
     inputs: InputReceiver,
     status: watch::Sender<Status>,
     roles: watch::Sender<Roles>,
+    /// The entries that were applied last, for the replicas that follow this member.
     newest: watch::Sender<Arc<SharedUpdate>>,
+    /// The number of these replicas.
     replicas: Arc<AtomicU32>,
     stopped: watch::Sender<Option<StopReason>>,
     tick: Duration,
@@ -112,10 +114,12 @@ impl<M: StateMachine> Driver<M> {
             Ok(Err(reason)) => reason,
             Err(panic) => StopReason::Failed(panics::message(&*panic)),
         };
+
         self.core.stop();
         self.refuse_queued();
         // Before the reason is published: after that, all calls must return `Stopped`.
         drop(self.inputs);
+
         match &reason {
             StopReason::Requested => drop(self.core),
             StopReason::Diverged { detail } => {
@@ -132,6 +136,7 @@ impl<M: StateMachine> Driver<M> {
                 std::mem::forget(self.core);
             }
         }
+
         // All handles may have been dropped.
         let _ = self.stopped.send(Some(reason));
     }
@@ -141,6 +146,7 @@ impl<M: StateMachine> Driver<M> {
         self.core.recover()?;
         self.process_ready()?;
         while self.run_once(&mut next_tick)? == Flow::Continue {}
+
         // A leader transfers its leadership first, so that the others need no election. Raft tries for one election
         // timeout.
         let mut ticks_left = self.core.membership.config.election_ticks;
@@ -152,7 +158,8 @@ impl<M: StateMachine> Driver<M> {
                 break;
             }
         }
-        // The next start then replays nothing.
+
+        // Make the log and the state durable, so that the next start replays nothing.
         self.core.node.log_mut().write_deferred()?;
         self.core.machine.checkpoint();
         match self.export.take() {
@@ -166,12 +173,13 @@ impl<M: StateMachine> Driver<M> {
         let flow = self.wait(*next_tick);
         let now = Instant::now();
         if now >= *next_tick {
-            // However late it is: after a stall, all missed ticks at once would look like a lost leader.
+            // A late wake-up counts as a single tick. After a stall, all missed ticks at once would look like a lost leader.
             let ticks = if self.core.node.is_in_group() { 1 } else { REPLICA_TICKS };
             *next_tick = now + self.tick * ticks;
             for _ in 0..ticks {
                 self.core.tick()?;
             }
+
             self.unpurged_ticks += ticks;
             // A purge writes the new rows of the state, which can wait for as long as the deferred entries do.
             if self.unpurged_ticks >= PURGE_TICKS && !self.core.node.log().has_deferred() {
@@ -183,6 +191,7 @@ impl<M: StateMachine> Driver<M> {
                 }
             }
         }
+
         for (member, ok) in self.inputs.take_snapshot_reports() {
             self.core.snapshot_sent(member, ok);
         }

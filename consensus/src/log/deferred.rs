@@ -1,10 +1,11 @@
-//! Lets a replica collect short-lived entries in memory, so that a stream of bans does not wear out its flash storage.
+//! Lets a replica delay the write of short-lived entries, such as timed bans, so that a stream of them does not wear out its flash storage.
 //!
-//! The entries are committed, so after a crash the replica fetches them again. They stay in the staged batch of the write-ahead log,
-//! and the next write of any kind includes them.
+//! Such a *deferred* entry is already committed by the raft group, so after a crash the replica fetches it again. It stays in the staged
+//! batch of the write-ahead log, and the next write of any kind includes it.
 //!
-//! The state machine applies them at once, and may write them before the log does. After a crash, it is then ahead of the log, which
-//! would otherwise prove a damaged log. So a log records before it defers entries that it may do so ([`Record::Deferring`]).
+//! The state machine applies a deferred entry at once, and may write it before the log does. After a crash, the state is then ahead of the
+//! log, which normally proves that the log is damaged. So before the log defers entries, it writes a [`Record::Deferring`] with its last
+//! entry. With that record, the next start accepts a state that is ahead.
 
 use raft::eraftpb::{Entry, HardState, SnapshotMetadata};
 
@@ -19,13 +20,13 @@ pub(super) const DEFERRED_SECONDS_MAX: u32 = 60;
 /// Upper limit for the deferred entries. It is below the size of the cache, from which raft reads them.
 const DEFERRED_BYTES_MAX: usize = 256 * 1_024;
 
-/// The entries after the last write, if that write has allowed them.
+/// The entries that are deferred since the last write. It exists only if that write has stored a [`Record::Deferring`].
 #[derive(Clone, Copy)]
 pub(super) struct Deferred {
     /// The last entry on disk.
     pub(super) after: u64,
     bytes: usize,
-    /// The ticks since the first of them.
+    /// The ticks since the first deferred entry.
     ticks: u32,
 }
 
@@ -77,14 +78,15 @@ impl Log {
         if deferred.ticks < self.deferred_ticks_max { Ok(()) } else { self.write_and_allow_deferring() }
     }
 
-    /// Whether a state with the entry `applied` has entries that a crash has kept from the log.
+    /// Whether a crash has lost deferred entries: the state, whose last entry is `applied`, is ahead of the log, and the log has announced
+    /// that this can happen.
     pub(crate) fn has_lost_deferred(&self, applied: u64) -> Result<bool, WalError> {
         let allowed = self.wal.get::<SnapshotMetadata>(Record::Deferring)?;
 
         Ok(applied > self.last && allowed == Some(position(self.last, self.last_term)))
     }
 
-    /// Lets the log begin after such a state, which must be durable.
+    /// If deferred entries were lost, lets the log begin after the last entry of the state. That state must be durable.
     pub(super) fn skip_lost_deferred(&mut self, applied: u64) -> Result<(), WalError> {
         if !self.has_lost_deferred(applied)? {
             return Ok(());

@@ -58,6 +58,7 @@ pub(crate) struct Log {
     last: u64,
     last_term: u64,
     cache: Cache,
+    /// Set while a replica may keep entries only in memory.
     deferred: Option<Deferred>,
     deferred_ticks_max: u32,
     /// The snapshot that is offered to followers, without the state.
@@ -113,8 +114,8 @@ impl Log {
         self.hard_state.commit = commit;
     }
 
-    /// Writes the commit index if no entries have followed for [`COMMIT_TICKS`]. With it, a member that starts without the others
-    /// has the last state, although raft does not know yet which entries are committed.
+    /// Writes the commit index if no entries have followed for [`COMMIT_TICKS`]. A member that later starts without the others can then
+    /// apply all its committed entries, although no leader tells it which they are.
     pub(crate) fn tick(&mut self) -> Result<(), WalError> {
         if self.has_deferred() {
             return self.tick_deferred();

@@ -37,7 +37,7 @@ impl Log {
         Log::from_files(LogFiles::open(config)?, config, initial_voters, applied)
     }
 
-    /// The same with open files.
+    /// Like [`Log::open`], with files that are already open.
     pub(crate) fn from_files(
         LogFiles(mut wal): LogFiles,
         config: &Config,
@@ -45,6 +45,8 @@ impl Log {
         applied: u64,
     ) -> Result<Log, StartError> {
         let dir = config.wal_dir();
+
+        // This record borrows raft's type for an index and a term. The index is the id of the member, and the term is that of the cluster.
         match wal.get::<SnapshotMetadata>(Record::Member)? {
             None if applied > 0 => return Err(StartError::LogBehindState { dir, applied, last: 0 }),
             None => {
@@ -52,7 +54,6 @@ impl Log {
                 bootstrap(&mut wal, config, initial_voters, index)?;
             }
             Some(member) if member.index == config.node_id => {
-                // The record uses raft's type for an index and a term. The term is the id of the cluster.
                 if member.term != config.cluster && member.term != 0 && config.cluster != 0 {
                     return Err(StartError::WrongCluster { dir });
                 }
@@ -61,6 +62,7 @@ impl Log {
                 return Err(StartError::WrongMember { dir, found: member.index, configured: config.node_id });
             }
         }
+
         let compacted: SnapshotMetadata = wal.require(Record::Compacted)?;
         let hard_state: HardState = wal.require(Record::HardState)?;
         let mut log = Log {
@@ -99,6 +101,7 @@ impl Log {
         if commit > last {
             return Err(StartError::LogBehindCommit { dir, commit, last });
         }
+
         // The commit index on disk can be old. All applied entries were committed.
         let known = applied.max(self.conf.index).max(self.compacted.index);
         self.hard_state.commit = commit.max(known.min(last));

@@ -14,6 +14,7 @@ const VOTERS_MIN: usize = 3;
 /// Returns the next change, if any. No other change may be in progress.
 pub(crate) fn next_change(view: &ClusterView, config: &Config) -> Option<MemberChange> {
     let ready = view.learners.iter().copied().find(|id| view.is_ready(*id) && !view.demoted.contains(id))?;
+
     if let Some(timeout) = config.replace_after_ticks {
         let is_silent = |id: &&u64| view.health.get(id).is_some_and(|member| !member.healthy);
         let mut silent = view.voters.iter().filter(is_silent).copied().peekable();
@@ -23,6 +24,7 @@ pub(crate) fn next_change(view: &ClusterView, config: &Config) -> Option<MemberC
             return can_replace(view, ready).then_some(MemberChange::Replace { lost, by: ready });
         }
     }
+
     let mut voters = view.voters.clone();
     voters.insert(ready);
     (view.voters.len() < config.voters_max && check_quorum(view, &voters).is_ok())

@@ -40,7 +40,7 @@ pub(crate) struct Membership {
     leader_ticks: u32,
     /// Learners that an operator demoted, according to the log. The autopilot does not promote them.
     demoted_in_log: BTreeSet<u64>,
-    /// The same from [`crate::Raft::set_demoted`], whose caller stores them for longer than the log.
+    /// The demoted learners according to [`crate::Raft::set_demoted`], whose caller stores them for longer than the log does.
     pub(crate) demoted_in_records: BTreeSet<u64>,
     /// This member is about to stop. It makes no more changes as the leader.
     pub(crate) stopping: bool,

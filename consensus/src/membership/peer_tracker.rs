@@ -39,8 +39,10 @@ impl PeerActivity {
         answered_heartbeats: 0,
     };
 
-    /// Whether it has answered over the leader's own connection. A replica that becomes a learner first answers over the connection
-    /// that it has opened itself, which it closes when it begins to report its status.
+    /// Whether this learner has answered enough heartbeats over the leader's own connection to become a voter.
+    ///
+    /// A replica that becomes a learner first answers over the connection that it has opened itself. It closes that one when it begins to
+    /// report its status, so only the heartbeats after its first status count.
     pub(crate) fn answers_as_learner(&self) -> bool {
         self.answered_heartbeats >= LEARNER_HEARTBEATS
     }

@@ -24,7 +24,7 @@ const TRANSFER_TIMEOUT_TICKS: u32 = 30;
 const RETRY_TICKS: u32 = 3;
 
 /// Receives the current leader when a request is finished.
-pub(crate) type Waiter = oneshot::Sender<Result<Option<u64>, ChangeError>>;
+pub(crate) type RequestWaiter = oneshot::Sender<Result<Option<u64>, ChangeError>>;
 
 /// The waiting requests, at most `REQUESTS_MAX`.
 #[derive(Default)]
@@ -35,7 +35,7 @@ pub(crate) struct Requests {
 struct WaitingRequest {
     id: ProposalId,
     request: LeaderRequest,
-    waiter: Waiter,
+    waiter: RequestWaiter,
     /// The leader that received the request first.
     first_leader: Option<u64>,
     /// Whether an earlier leader received the request and never answered. It may have made the change.
@@ -64,7 +64,7 @@ impl Requests {
     }
 
     /// Adds a request. If too many wait already, it answers `Busy` instead.
-    pub(crate) fn add(&mut self, id: ProposalId, request: LeaderRequest, waiter: Waiter) {
+    pub(crate) fn add(&mut self, id: ProposalId, request: LeaderRequest, waiter: RequestWaiter) {
         if self.waiting.len() == REQUESTS_MAX {
             return answer(waiter, Err(ChangeError::Busy));
         }

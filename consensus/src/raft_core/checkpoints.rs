@@ -1,15 +1,15 @@
 //! Decides when the next checkpoint is due, and which entries the log keeps after it.
 //!
-//! A checkpoint makes the state durable and exports the whole of it. So the interval grows with the size of the
-//! state: the next checkpoint waits until the log has grown by the size of the last export. A member that gets no entries for
-//! a moment begins one much earlier, because no write waits for it then. So only a burst of writes makes the log large.
+//! A checkpoint makes the state durable and exports the whole of it, after which the log can be compacted. An export of a large state is
+//! expensive, so the next checkpoint waits until the log has grown by the size of the last export. A member that is idle for a moment
+//! begins a checkpoint much earlier, because that delays no write. So only a burst of writes makes the log large.
 
 use crate::config::Config;
 
 /// A checkpoint is due after this many bytes of applied entries.
 const CHECKPOINT_BYTES: u64 = 64 * 1_024 * 1_024;
 
-/// The same for a member that has applied no entry for [`QUIET_TICKS`].
+/// A member that has applied no entry for [`QUIET_TICKS`] begins a checkpoint after this many bytes.
 const QUIET_CHECKPOINT_BYTES: u64 = 8 * 1_024 * 1_024;
 const QUIET_TICKS: u32 = 20;
 
@@ -67,6 +67,7 @@ impl Checkpoints {
             if self.quiet_ticks >= QUIET_TICKS { QUIET_CHECKPOINT_BYTES } else { CHECKPOINT_BYTES };
         let is_due =
             self.entries >= self.config.checkpoint_entries || self.bytes >= bytes_max.max(self.export_bytes);
+
         let begins = is_due && !self.in_progress;
         if begins {
             (self.entries, self.bytes, self.in_progress) = (0, 0, true);

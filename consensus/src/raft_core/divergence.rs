@@ -56,7 +56,8 @@ impl Divergence {
         }
     }
 
-    /// Compares the reports that this member has reached since they came. A replica gets no further report while nobody writes.
+    /// Compares the reports that were ahead of this member when they came, and that it has reached since. A replica needs this, because it
+    /// gets no further report while nobody writes.
     pub(crate) fn compare_reached(
         &mut self,
         own_revision: u64,
@@ -72,8 +73,8 @@ impl Divergence {
         self.ahead.values().map(|data| data.revision).max()
     }
 
-    /// This member has applied all entries that have led others to `revision`. So its data differs from each report up to there that it
-    /// has not reached.
+    /// Notes that this member has applied all entries that have led other members to `revision`. If it has still not reached a reported
+    /// revision up to that one, its data differs from that report.
     pub(crate) fn require_revision(&mut self, revision: u64, own_revision: u64) {
         self.ahead.retain(|from, data| {
             let is_missed = own_revision < data.revision && data.revision <= revision;
@@ -101,15 +102,18 @@ impl Divergence {
             return None;
         }
         self.checks += 1;
+
         let incomplete = voters.iter().any(|voter| voter.reachable && comparison(&voter.id).is_none());
         if incomplete && self.checks <= WAIT_REPORTS {
             return None;
         }
+
         let equal = ids().filter(|id| is_equal(id) == Some(true)).count() + usize::from(votes);
         let leader_differs = leader.is_some_and(|leader| different.contains(&leader));
         if different.len() < equal || (different.len() == equal && !leader_differs) {
             return None;
         }
+
         let names: Vec<String> = different.iter().map(|id| format!("{id:016x}")).collect();
         let revision = different.iter().filter_map(comparison).map(|found| found.revision).min().unwrap_or(0);
         Some(format!("at revision {revision} its history differs from the history of {}", names.join(", ")))

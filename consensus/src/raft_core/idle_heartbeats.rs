@@ -1,7 +1,9 @@
-//! Leaves out most heartbeats to a follower that has the whole log. They are nearly all the traffic of an idle cluster.
+//! Saves the traffic of an idle cluster, nearly all of which is heartbeats: the leader leaves out most heartbeats to a follower that has
+//! the whole log.
 //!
-//! A failover takes no longer, because the election timeout counts from the last message. A follower that lags gets every heartbeat,
-//! since its response makes raft repeat lost entries. So does a follower whose response confirms a read.
+//! A failover takes no longer, because the election timeout counts from the last message. Two kinds of heartbeats are always sent. One goes
+//! to a follower that lags, whose response makes raft repeat lost entries. The other has the context of a read, which the response
+//! confirms.
 
 use std::collections::BTreeMap;
 

@@ -1,11 +1,15 @@
 //! Checks that the leader has all entries that this member has committed.
 //!
-//! Raft relies on that, but a leader whose disk was reverted to an older image lacks some. The hashes of the histories would differ
-//! only after the next write. So each member makes one linearizable read with a new leader, and [`super::reads`] compares its index.
-//! The entries of a new election can take the places of the lost ones, so the term of the entry at that index is compared too.
+//! Raft relies on that, but a leader whose disk was reverted to an older image lacks some entries. The hashes of the histories would show
+//! the loss only after the next write. To notice it earlier, each member makes one linearizable read with a new leader, and checks three
+//! things:
 //!
-//! If even the terms are equal, later commands may fail on this member's data, so that it never reaches the revision at which it would
-//! compare the hashes. So a member that lags behind a reported revision also reads, and must have that revision afterwards.
+//! - The index of the read is not below this member's commit index. [`super::reads`] checks that.
+//! - The entry at that index is not from an earlier term than the leader's. The entries of a new election can have taken the places of the
+//!   lost ones.
+//! - After the read, this member has each revision that others had reported before it. If later commands fail on this member's different
+//!   data, it never reaches the revision at which it would compare the hashes. So a member that lags behind a reported revision reads
+//!   again.
 
 use raft::Storage as _;
 use tokio::sync::oneshot::{self, error::TryRecvError};
@@ -53,14 +57,16 @@ impl<M: StateMachine> RaftCore<M> {
         }
     }
 
-    /// A leader answers a read only when it has committed an entry of its own term, so the entry at the index cannot be older.
+    /// Stops this member if its entry at the index of the read is older than the leader's term. A leader answers a read only when it has
+    /// committed an entry of its own term, so the leader has another entry there.
     fn compare_term(&mut self, index: u64, leader_term: u64) {
         if self.node.log().term(index).is_ok_and(|own_term| own_term < leader_term) {
             self.stop_diverged(format!("it has committed another entry {index} than its leader"));
         }
     }
 
-    /// A read ends when this member has applied all that was committed before it began.
+    /// Requires this member to have the `awaited` revision now. A read ends when this member has applied all that was committed before it
+    /// began.
     fn compare_revision(&mut self, awaited: Option<u64>) {
         if let Some(revision) = awaited {
             let (own_revision, _) = self.machine.history_hash();
@@ -68,8 +74,11 @@ impl<M: StateMachine> RaftCore<M> {
         }
     }
 
-    /// A leader that is reverted to the same image twice wins the same term twice, so a learner sees no change of the leader.
-    /// A low commit index in its status is only a reason for another check, because the status can be old.
+    /// Repeats the check if the leader reports a lower commit index than this member has. The report alone proves nothing, because it can
+    /// be old.
+    ///
+    /// This covers a leader that is reverted to the same image twice. It wins the same term twice, so a learner sees no change of the
+    /// leader.
     pub(super) fn suspect_leader(&mut self, member: u64, commit: u64) {
         let is_leader = self.node.leader().is_some_and(|leader| leader.id == member);
         if is_leader && commit < self.node.commit() && matches!(self.leader_check, LeaderCheck::Passed) {

@@ -1,4 +1,5 @@
-//! A member whose files are deleted, moved or replaced while it runs. Its next start will lack what it writes, so it promises nothing.
+//! Limits a member whose files are deleted, moved or replaced while it runs. Its next start will lack what it writes, so it must not
+//! promise that a vote or an entry is durable:
 //!
 //! * It does not vote, and starts no election.
 //! * It acknowledges only entries that are committed without it. So it follows the cluster, but counts for no write.
@@ -24,7 +25,8 @@ impl<M: StateMachine> RaftCore<M> {
         }
     }
 
-    /// Returns the part of a message that this member can promise.
+    /// Filters an outgoing message of a member with lost files. Votes and requests for votes are dropped, and an acknowledgement is cut to
+    /// the entries that are already committed.
     pub(super) fn without_false_promise(&self, mut message: Message) -> Option<Message> {
         if self.node.lost_file.is_none() {
             return Some(message);

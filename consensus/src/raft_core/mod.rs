@@ -1,12 +1,16 @@
 //! One member without its thread: raft, the state machine, and the callers that wait for answers.
 //!
-//! The driver passes inputs and ticks to it and then calls [`RaftCore::process_ready`]; tests do the same. It has no clock
-//! and starts no thread. [`ready`] does the work that raft asks for, in the only safe order. [`proposals`] and [`reads`]
-//! store the waiting callers. [`checkpoints`] decides when the state is exported and the log is compacted, and
-//! [`snapshots`] handles the snapshots that are sent and received. [`status_report`] reports this member's status to the
-//! other members, and [`divergence`] compares their data. [`leader_check`] notices a leader that has lost entries.
-//! [`replicas`] serves the nodes outside of the raft group, and [`relayed_contact`] tells such a node whether there is a quorum.
-//! [`lost_files`] limits a member whose data directory has disappeared, and [`idle_heartbeats`] saves traffic.
+//! The driver passes inputs and ticks to it and then calls [`RaftCore::process_ready`]; tests do the same. It has no clock and starts no
+//! thread.
+//!
+//! - [`ready`] does the work that raft asks for, in the only safe order.
+//! - [`proposals`] and [`reads`] store the waiting callers.
+//! - [`checkpoints`] decides when the state is exported and the log is compacted.
+//! - [`snapshots`] handles the snapshots that are sent and received.
+//! - [`status_report`] reports this member's status to the other members, and [`divergence`] compares their data.
+//! - [`leader_check`] notices a leader that has lost entries.
+//! - [`replicas`] serves the nodes outside of the raft group, and [`relayed_contact`] tells such a node whether there is a quorum.
+//! - [`lost_files`] limits a member whose data directory has disappeared, and [`idle_heartbeats`] saves traffic.
 
 mod checkpoints;
 mod divergence;
@@ -96,7 +100,7 @@ impl<M: StateMachine> RaftCore<M> {
     ) -> Result<RaftCore<M>, StartError> {
         let log = Log::from_files(files, config, initial_voters, machine.applied_index())?;
         if log.has_lost_deferred(machine.applied_index())? {
-            // The log is about to begin after the state, and cannot repair it then.
+            // The log is about to begin after the state, and then cannot repair it. So make the state durable and export it first.
             machine.checkpoint();
             if let Err(error) = machine.export()() {
                 tracing::warn!(
@@ -142,7 +146,7 @@ impl<M: StateMachine> RaftCore<M> {
     }
 
     /// Proposes a command, or forwards it to the leader. The caller is answered when this member applies the command.
-    pub(crate) fn propose(&mut self, command: Vec<u8>, waiter: proposals::Waiter) {
+    pub(crate) fn propose(&mut self, command: Vec<u8>, waiter: proposals::ProposalWaiter) {
         if self.membership.config.removed {
             return answer(waiter, Err(ProposeError::Removed));
         }
@@ -152,6 +156,7 @@ impl<M: StateMachine> RaftCore<M> {
         if self.node.is_leader() && self.node.lost_file.is_some() {
             return answer(waiter, Err(ProposeError::FilesLost));
         }
+
         let Some(leader) = self.membership.reachable_leader(&self.node) else {
             return answer(waiter, Err(ProposeError::NoLeader));
         };
@@ -184,7 +189,7 @@ impl<M: StateMachine> RaftCore<M> {
     }
 
     /// Finds the index for a linearizable read.
-    pub(crate) fn read(&mut self, waiter: reads::Waiter) {
+    pub(crate) fn read(&mut self, waiter: reads::ReadWaiter) {
         if self.membership.config.removed {
             return answer(waiter, Err(ReadError::Removed));
         }
@@ -193,7 +198,7 @@ impl<M: StateMachine> RaftCore<M> {
 
     /// Changes the members or the leader. The caller is answered when this member has applied the change, or knows the
     /// new leader.
-    pub(crate) fn request(&mut self, request: LeaderRequest, waiter: requests::Waiter) {
+    pub(crate) fn request(&mut self, request: LeaderRequest, waiter: requests::RequestWaiter) {
         if self.membership.config.removed {
             return answer(waiter, Err(ChangeError::Stopped));
         }
@@ -326,6 +331,7 @@ impl<M: StateMachine> RaftCore<M> {
             self.handle_ready()?;
             self.reads.applied(self.machine.applied_index());
         }
+
         self.snapshots.discard_received();
         self.answer_replica_reads();
         self.answer_update_requests()?;
@@ -361,6 +367,7 @@ impl<M: StateMachine> RaftCore<M> {
             tracing::warn!(error, "cannot export the state; the log grows until the next attempt succeeds");
         }
         self.checkpoints.finish(result.ok());
+
         let durable = self.machine.log_may_be_compacted_to().min(self.machine.applied_index());
         let slowest = self.membership.slowest_reachable(&self.node, |id| self.snapshots.is_sending(id));
         let index = self.checkpoints.compact_index(durable, slowest, self.node.log().size().1);

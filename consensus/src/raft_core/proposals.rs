@@ -21,7 +21,7 @@ pub(crate) const PROPOSALS_MAX: usize = 4_096;
 pub(crate) const FORWARD_TIMEOUT_TICKS: u64 = 30;
 
 /// Receives the outcome of a command.
-pub(crate) type Waiter = oneshot::Sender<Result<Vec<u8>, ProposeError>>;
+pub(crate) type ProposalWaiter = oneshot::Sender<Result<Vec<u8>, ProposeError>>;
 
 /// The commands that this member has proposed and not yet applied, at most `PROPOSALS_MAX`.
 pub(crate) struct Proposals {
@@ -33,7 +33,7 @@ pub(crate) struct Proposals {
 }
 
 struct Waiting {
-    waiter: Waiter,
+    waiter: ProposalWaiter,
     /// The leader that received the command.
     leader: LeaderTerm,
 }
@@ -45,7 +45,7 @@ impl Proposals {
     }
 
     /// Adds a command that goes to `leader`, and returns its id. If too many wait already, it answers `Busy` instead.
-    pub(crate) fn add(&mut self, waiter: Waiter, leader: LeaderTerm) -> Option<ProposalId> {
+    pub(crate) fn add(&mut self, waiter: ProposalWaiter, leader: LeaderTerm) -> Option<ProposalId> {
         if self.waiting.len() == PROPOSALS_MAX {
             answer(waiter, Err(ProposeError::Busy));
             return None;

@@ -33,13 +33,13 @@ const ATTEMPTS_MAX: u32 = 6;
 const APPLY_TICKS_MAX: u32 = RETRY_TICKS * ATTEMPTS_MAX;
 
 /// Receives the index at which the state can be read.
-pub(crate) type Waiter = oneshot::Sender<Result<u64, ReadError>>;
+pub(crate) type ReadWaiter = oneshot::Sender<Result<u64, ReadError>>;
 
 /// The waiting reads of this member, at most `READS_MAX`.
 pub(crate) struct Reads {
     next: ProposalId,
     /// Reads for the next request.
-    unsent: Vec<Waiter>,
+    unsent: Vec<ReadWaiter>,
     request: Option<ReadIndexRequest>,
     /// The last request had no answer. Further ones are sent once, so that not every read waits for an election.
     timed_out: bool,
@@ -54,14 +54,14 @@ struct ReadIndexRequest {
     contexts: Vec<ProposalId>,
     /// The commit index of this member before the first attempt.
     known_commit: u64,
-    waiters: Vec<Waiter>,
+    waiters: Vec<ReadWaiter>,
     attempts: u32,
     ticks: u32,
 }
 
 struct Confirmed {
     index: u64,
-    waiters: Vec<Waiter>,
+    waiters: Vec<ReadWaiter>,
     ticks: u32,
 }
 
@@ -79,7 +79,7 @@ impl Reads {
     }
 
     /// Adds a read to the next request. If too many wait already, it answers `Busy` instead.
-    pub(crate) fn add(&mut self, waiter: Waiter) {
+    pub(crate) fn add(&mut self, waiter: ReadWaiter) {
         if self.waiting == READS_MAX {
             answer(waiter, Err(ReadError::Busy));
             return;
@@ -187,7 +187,7 @@ impl Reads {
         }
     }
 
-    fn answer(&mut self, waiters: Vec<Waiter>, result: Result<u64, ReadError>) {
+    fn answer(&mut self, waiters: Vec<ReadWaiter>, result: Result<u64, ReadError>) {
         self.waiting -= waiters.len();
         waiters.into_iter().for_each(|waiter| answer(waiter, result));
     }

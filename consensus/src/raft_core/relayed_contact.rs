@@ -1,7 +1,8 @@
-//! The contact with the quorum that a replica has through its source.
+//! Tells a replica that the cluster has a quorum. A replica has no contact with the voters. It follows one member, its *source*, and has a
+//! quorum as long as that member reports a leader.
 //!
-//! A replica that enters the raft group leaves its source, and the voters reach it only a moment later. Until then, its last
-//! contact through the source still counts. Otherwise every new learner would report a lost quorum.
+//! A replica that enters the raft group leaves its source, and the voters reach it only a moment later. Until then, its last contact
+//! through the source still counts. Otherwise every new learner would report a lost quorum.
 
 use crate::message::LeaderTerm;
 use crate::status::{QUORUM_TIMEOUT_TICKS, Status};
@@ -24,6 +25,7 @@ impl RelayedContact {
         (self.ticks < QUORUM_TIMEOUT_TICKS).then_some(RelayedContact { ticks: self.ticks + 1, ..self })
     }
 
+    /// Counts this contact in the status, and fills in the leader if raft does not know it yet.
     pub(super) fn add_to(self, status: &mut Status) {
         status.quorum_contact = status.quorum_contact.min(self.ticks);
 

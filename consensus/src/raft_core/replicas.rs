@@ -57,7 +57,7 @@ impl<M: StateMachine> RaftCore<M> {
         Ok(())
     }
 
-    /// Returns what a replica needs next that has the committed entries up to `commit`.
+    /// Returns the next update for a replica that has the committed entries up to `commit`.
     pub(crate) fn update_after(&mut self, commit: u64) -> Result<ReplicaUpdate, WalError> {
         let applied = self.machine.applied_index();
         let message = if applied <= commit {
@@ -71,8 +71,8 @@ impl<M: StateMachine> RaftCore<M> {
         Ok(ReplicaUpdate { group: self.group_status(), log: message.map(|(_, payload)| payload), last })
     }
 
-    /// The last entry of an append, and the append with the entries after `commit`. It contains only applied entries, so a
-    /// replica is never ahead of this member.
+    /// Builds an append with the entries after `commit`, and returns the index of its last entry with it. It contains only applied entries,
+    /// so a replica is never ahead of this member.
     fn append_after(&self, commit: u64, applied: u64) -> Result<(u64, Payload), WalError> {
         let log = self.node.log();
         let unreadable = |error: raft::Error| log.unreadable(error);
@@ -91,7 +91,7 @@ impl<M: StateMachine> RaftCore<M> {
         Ok((last, Payload::Message(message)))
     }
 
-    /// The entry of a snapshot, and the snapshot. Replicas that need one at about the same time get the same.
+    /// Returns a snapshot, with the index of its last entry. Replicas that need one at about the same time get the same.
     fn snapshot_update(&mut self) -> Result<Option<(u64, Payload)>, WalError> {
         if self.node.log().offered_snapshot().is_none() {
             self.offer_snapshot(0)?;
@@ -133,7 +133,8 @@ impl<M: StateMachine> RaftCore<M> {
     /// A replica requests the index of a linearizable read.
     pub(super) fn read_for(&mut self, replica: u64, mut request: Message) {
         let Some(context) = request.take_entries().into_iter().next() else { return };
-        // The replica repeats its request.
+
+        // Beyond the limit, the read is dropped, and the replica repeats it.
         if self.replica_reads.0.len() < READS_MAX {
             let (waiter, index) = oneshot::channel();
             self.reads.add(waiter);
@@ -157,13 +158,14 @@ impl<M: StateMachine> RaftCore<M> {
                 self.outbox.push(Outgoing { to: read.replica, payload: Payload::Message(message) });
                 false
             }
-            // The replica repeats its request.
+
+            // A failed read gets no answer. The replica repeats it.
             Ok(Err(_)) | Err(TryRecvError::Closed) => false,
         });
     }
 
-    /// The leader to which the request of another node must be forwarded: only if that node is a replica. Two members that
-    /// each take the other one for the leader would forward a request for ever.
+    /// The leader to which this member must forward a request of the node `from`. Only the requests of replicas are forwarded, because two
+    /// members that each take the other for the leader would forward a request for ever.
     pub(super) fn forwards_to(&self, from: u64) -> Option<u64> {
         if self.node.is_leader() || has_member(self.node.log().conf_state(), from) {
             return None;

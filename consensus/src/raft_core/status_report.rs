@@ -16,6 +16,7 @@ impl<M: StateMachine> RaftCore<M> {
             return;
         }
         self.status_ticks = 0;
+
         self.check_divergence();
         self.check_leader();
         // A replica reports only the beginning of a connection and a restored snapshot.
@@ -33,6 +34,7 @@ impl<M: StateMachine> RaftCore<M> {
         let status = StatusReport {
             applied: self.machine.applied_index(),
             commit: self.node.commit(),
+            // An empty log tells the leader that this member has lost its files.
             last: if has_lost_log { 0 } else { log.last() },
             last_term: log.last_term(),
             term: self.node.term(),
@@ -40,6 +42,7 @@ impl<M: StateMachine> RaftCore<M> {
             history_hash,
             diverged: self.diverged.is_some(),
         };
+
         let members = self.membership.peers.iter().map(|(id, _)| id);
         let source = self.node.source();
         self.outbox.extend(members.chain(source).map(|to| Outgoing { to, payload: Payload::Status(status) }));

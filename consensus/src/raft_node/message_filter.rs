@@ -13,9 +13,9 @@ use raft::{
 /// century. Without this limit one message could set the term so high that no term is left for the next election.
 const TERMS_AHEAD_MAX: u64 = 1 << 32;
 
-/// Why raft does not receive a message.
+/// Why a message must not reach raft.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Rejected {
+pub(crate) enum FilterReason {
     /// It is ignored for this reason.
     Ignored(&'static str),
     /// It proves that this member has lost entries that it acknowledged.
@@ -23,10 +23,10 @@ pub(crate) enum Rejected {
 }
 
 /// Checks a message against the current state of raft. Returns `None` if raft can receive it.
-pub(crate) fn reject<S: Storage>(raft: &Raft<S>, message: &Message) -> Option<Rejected> {
+pub(crate) fn reject<S: Storage>(raft: &Raft<S>, message: &Message) -> Option<FilterReason> {
     let (log, last) = (&raft.raft_log, raft.raft_log.last_index());
     if message.term > raft.term.saturating_add(TERMS_AHEAD_MAX) {
-        return Some(Rejected::Ignored("its term is impossibly far ahead"));
+        return Some(FilterReason::Ignored("its term is impossibly far ahead"));
     }
     if message.term != 0 && message.term < raft.term {
         // Raft ignores messages of earlier terms, or answers with the current term.
@@ -40,7 +40,7 @@ pub(crate) fn reject<S: Storage>(raft: &Raft<S>, message: &Message) -> Option<Re
         }
         // A leader sends no higher commit index than this member acknowledged. Raft would panic.
         MessageType::MsgHeartbeat if message.commit > last => {
-            return Some(Rejected::ProvesLoss(format!(
+            return Some(FilterReason::ProvesLoss(format!(
                 "it acknowledged entry {} to its leader, but its log ends at {last}",
                 message.commit
             )));
@@ -65,11 +65,11 @@ pub(crate) fn reject<S: Storage>(raft: &Raft<S>, message: &Message) -> Option<Re
         }
         _ => return None,
     };
-    Some(Rejected::Ignored(reason))
+    Some(FilterReason::Ignored(reason))
 }
 
-/// Describes the first committed entry for which an append has another term. Every later leader has all committed entries, so the
-/// sender has returned with an older copy of its data. Raft would ignore the difference, or panic.
+/// Checks whether an append contradicts an entry that this member has committed, and describes the first such entry. Every later leader has
+/// all committed entries, so the sender has returned with an older copy of its data. Raft would ignore the difference, or panic.
 pub(crate) fn conflict_with_committed<S: Storage>(raft: &Raft<S>, message: &Message) -> Option<String> {
     if message.msg_type != MessageType::MsgAppend || message.term < raft.term {
         return None;
@@ -85,10 +85,11 @@ pub(crate) fn conflict_with_committed<S: Storage>(raft: &Raft<S>, message: &Mess
     })
 }
 
-/// Whether another member than the known leader sends as the leader of this term. A term has only one leader. A replica
-/// also receives entries while no leader is known.
+/// Whether the message comes from a second leader of the current term, which Raft rules out. A replica also receives entries while no
+/// leader is known, which is no contradiction.
 ///
-/// After a revert of their disks, the voters can elect a second one. A learner starts no election, so it would never forget the first.
+/// The check ends when the known leader has been silent for long. After a revert of their disks, the voters can elect a second leader for a
+/// term. A learner starts no election, so it would otherwise never forget the first.
 fn contradicts_leader<S: Storage>(raft: &Raft<S>, message: &Message) -> bool {
     let is_known = raft.leader_id != INVALID_ID && message.from != INVALID_ID;
     let is_silent = raft.election_elapsed > 2 * raft.election_timeout();

@@ -25,7 +25,7 @@ use crate::config::Config;
 use crate::error::{ProposeError, StartError, WalError};
 use crate::log::{Log, has_member};
 use crate::message::{LeaderTerm, ProposalId, Refusal};
-use crate::raft_node::message_filter::Rejected;
+use crate::raft_node::message_filter::FilterReason;
 use crate::status::Status;
 
 /// The effect of a committed change of the members.
@@ -117,6 +117,7 @@ impl RaftNode {
             // From the source of this replica. It contains only committed entries, which are valid in every later term.
             message.term = message.term.max(self.term());
         }
+
         if let Some(conflict) = message_filter::conflict_with_committed(&self.raw.raft, &message) {
             return Some(conflict);
         }
@@ -124,19 +125,22 @@ impl RaftNode {
             self.remove_committed(&mut message);
         }
         match message_filter::reject(&self.raw.raft, &message) {
-            Some(Rejected::ProvesLoss(loss)) => return Some(loss),
-            Some(Rejected::Ignored(reason)) => {
+            Some(FilterReason::ProvesLoss(loss)) => return Some(loss),
+            Some(FilterReason::Ignored(reason)) => {
                 tracing::debug!(from = message.from, kind = ?message.get_msg_type(), reason, "ignored a message");
                 return None;
             }
             None => {}
         }
+
+        // Raft refuses a snapshot whose configuration lacks this node, so a replica adds itself.
         if message.get_msg_type() == MessageType::MsgSnapshot && !self.is_in_group() {
             let conf = message.mut_snapshot().mut_metadata().mut_conf_state();
             if !has_member(conf, self.config.node_id) {
                 conf.mut_learners().push(self.config.node_id);
             }
         }
+
         if let Err(error) = self.raw.step(message) {
             tracing::debug!(%error, "raft refused a message");
         }
@@ -147,8 +151,8 @@ impl RaftNode {
         None
     }
 
-    /// Removes the entries from an append that are committed here already. Raft would ignore the whole message, and expects
-    /// that the sender learns the commit index from the response.
+    /// Removes the entries that are already committed here from an append of the source. Raft would ignore such a message as a whole, and
+    /// expects the sender to learn the commit index from the response. But the source reads no responses.
     fn remove_committed(&self, message: &mut Message) {
         let log = &self.raw.raft.raft_log;
         if message.get_msg_type() == MessageType::MsgAppend && message.index < log.committed {
@@ -245,6 +249,7 @@ impl RaftNode {
             self.raw.raft.bcast_append();
         }
         let own_id = self.config.node_id;
+
         let is_outside = !has_member(self.log().conf_state(), own_id)
             && !change.as_ref().is_ok_and(|change| adds(change, own_id));
         match change.and_then(|change| self.raw.apply_conf_change(&change)) {

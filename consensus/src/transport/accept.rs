@@ -83,6 +83,7 @@ pub(crate) enum Client {
     AtApiPort(Box<StartHandshake<TcpStream>>),
 }
 
+/// Runs the handshake with a client, and then serves its connection until that ends.
 pub(crate) async fn serve(
     shared: &Arc<Shared>,
     client: Client,
@@ -120,6 +121,7 @@ async fn handshake(shared: &Shared, client: Client, remote: SocketAddr) -> Optio
             return None;
         }
     };
+
     let seen = Sockets::new(remote, stream.get_ref().0.local_addr().ok()?);
     let certificates = stream.get_ref().1.peer_certificates();
     let sender = ClusterMember::of_certificates(certificates);
@@ -131,12 +133,14 @@ async fn handshake(shared: &Shared, client: Client, remote: SocketAddr) -> Optio
         Restriction::None
     };
     let is_restricted = restriction != Restriction::None;
+
     let mut connection = Connection::new(stream);
     match receive_hello(shared, &mut connection, sender, is_restricted, &address).await {
         Ok((peer, Hello { purpose, incarnation, sockets, .. }, replaced)) => {
             shared.incidents.remove(&Incident::ExpiredThere(address));
             if purpose != Purpose::Probe {
-                // A restricted node could claim the address of a load balancer with a false view.
+                // At the API port, the address may be that of a load balancer. It counts as the peer's own if the peer sees the same
+                // connection. A restricted node could lie about that, and so claim the address of the load balancer.
                 let is_own = is_at_peer_port
                     || (!is_restricted && sockets.is_some_and(|sent| sent.is_same_connection(seen)));
                 let source = if is_own { Source::Own(source) } else { Source::Relay(source) };
@@ -187,11 +191,13 @@ async fn receive_hello(
     if first.kind == Kind::Rejection {
         return Err(HandshakeError::RejectedByPeer(Rejection::read(&first.body)));
     }
+
     let oldest = *shared.options.oldest_protocol.borrow();
     let hello = Hello::read(&first, oldest).map_err(|error| match error {
         HelloError::NotHello => HandshakeError::NotPeer,
         HelloError::Protocol => HandshakeError::Rejected(Rejection::Protocol { oldest, newest: PROTOCOL }),
     })?;
+
     let removed = shared.removed.borrow().clone();
     hello.check(sender, shared.local(), &removed).map_err(HandshakeError::Rejected)?;
     inbound::check_role(&shared.raft.roles.borrow(), hello.from, hello.purpose, is_restricted)
@@ -200,9 +206,11 @@ async fn receive_hello(
     if hello.purpose == Purpose::Probe && shared.may_need_entry() {
         return Err(HandshakeError::Rejected(Rejection::Replica));
     }
+
     let peer = shared.peers.get_or_add(hello.from).ok_or(HandshakeError::Rejected(Rejection::Busy))?;
     shared.received_hello(&peer, hello.clone(), address).map_err(HandshakeError::Rejected)?;
     let replaced = lock(&shared.accepted).add(hello.from, hello.purpose).map_err(HandshakeError::Rejected)?;
+
     shared.hello(hello.from, hello.purpose).write(oldest, connection.writer.out());
     connection.writer.flush().await?;
     if !peer.is_connected() {

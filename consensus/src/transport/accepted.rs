@@ -1,6 +1,7 @@
-//! The connections that other members have opened to this one.
+//! Keeps track of the connections that other nodes have opened to this one.
 //!
-//! A new connection replaces the last connection of the same member and purpose, which may be broken without an error so far.
+//! Each node has at most one connection for each purpose: raft messages, a snapshot, or following as a replica. A new connection replaces
+//! the last one of the same node and purpose, which may be broken although no error has shown that yet.
 
 use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 
@@ -27,7 +28,7 @@ struct MemberConnections {
     follow: Slot,
 }
 
-/// The connection for one purpose, if there is one, and when it began.
+/// The connection for one purpose, if there is one, and when it began. Dropping the sender ends the connection.
 #[derive(Debug, Default)]
 struct Slot(Option<(oneshot::Sender<Infallible>, Instant)>);
 
@@ -62,7 +63,7 @@ impl AcceptedConnections {
             Purpose::Raft => connections.raft.replace(),
             Purpose::Snapshot => connections.snapshot.replace(),
             Purpose::Follow { .. } => connections.follow.replace(),
-            // It ends at once.
+            // A probe ends at once, so it needs no slot.
             Purpose::Probe => Slot::default().replace(),
         })
     }

@@ -1,4 +1,7 @@
-//! Connects to a peer: tries its addresses in turn until the peer itself answers.
+//! Opens a connection to a peer: TCP, TLS, and the exchange of *hellos*, the first frames, in which both sides identify themselves.
+//!
+//! [`connect`] tries the addresses of a member in turn, until that member itself answers. [`connect_entry`] serves a replica that reaches
+//! no peer port. Its *entry* is an address at which the API port of some member answers, perhaps behind a load balancer.
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -60,8 +63,8 @@ pub(crate) struct Established {
     pub(crate) settings: HelloSettings,
 }
 
-/// Reports each change of the settings in a hello. The watch must begin before the hello is sent. Otherwise a change during the
-/// handshake would reach the peer only with the next connection, which can be hours later.
+/// Watches the settings that a hello carries, so that the owner of a connection can renew it when one changes. The watch must begin before
+/// the hello is sent. Otherwise a change during the handshake would reach the peer only with the next connection, which can be hours later.
 pub(crate) struct HelloSettings {
     pub(crate) advertise: watch::Receiver<Vec<String>>,
     pub(crate) oldest_protocol: watch::Receiver<u32>,
@@ -96,7 +99,9 @@ pub(crate) async fn connect(
     peer: &Peer,
     purpose: Purpose,
 ) -> Result<Established, ConnectError> {
-    let (mut unreachable, mut rejected) = (None, None);
+    let mut unreachable = None;
+    let mut rejected = None;
+
     for address in shared.addresses_of(peer.member) {
         let settings = HelloSettings::watch(shared);
         let handshake = timeout(HANDSHAKE_TIMEOUT, handshake(shared, peer, &address, purpose)).await;
@@ -108,6 +113,7 @@ pub(crate) async fn connect(
             }
             Err(error) => error,
         };
+
         note_failure(shared, peer, &error).await;
         let reason = format!("at {address}: {error}");
         if error.is_expected() {
@@ -120,6 +126,7 @@ pub(crate) async fn connect(
             Some(_) => rejected = Some(reason),
         }
     }
+
     Err(match (unreachable, rejected) {
         // The peer may be at the address that did not answer.
         (Some(reason), _) => ConnectError::Unreachable(reason),
@@ -165,6 +172,7 @@ async fn entry_handshake(
     let mut config = ClientConfig::clone(&shared.options.tls.borrow().client);
     config.alpn_protocols = vec![ALPN.to_vec()];
     let (mut connection, server) = start_tls(stream, Arc::new(config), entry.server_name(), purpose).await?;
+
     let member = server.ok_or(HandshakeError::NotPeer)?.id;
     check_server(server, shared.local(), member).map_err(HandshakeError::Rejected)?;
     // A certificate stays valid after its member was removed or restricted.
@@ -174,10 +182,11 @@ async fn entry_handshake(
     {
         return Err(HandshakeError::NotPeer);
     }
+
     let peer = shared.peers.get_or_add(member).ok_or(HandshakeError::Rejected(Rejection::Busy))?;
     let settings = HelloSettings::watch(shared);
-    let (hello, address) =
-        (Hello { sockets: Some(sockets), ..shared.hello(member, purpose) }, entry.to_string());
+    let hello = Hello { sockets: Some(sockets), ..shared.hello(member, purpose) };
+    let address = entry.to_string();
     match exchange_hellos(shared, &peer, &mut connection, hello, &address).await {
         Ok(incarnation) => Ok((peer, Established { connection, address, incarnation, settings })),
         Err(error) => {
@@ -202,6 +211,7 @@ async fn note_failure(shared: &Shared, peer: &Peer, error: &HandshakeError) {
     }
 }
 
+/// Notes a failure that only an operator can remove: it slows down further attempts, or becomes an incident.
 fn note_cause(shared: &Shared, error: &HandshakeError) {
     // A node that has a leader is not rejected by the cluster, but only by one address.
     if error.is_lasting() && shared.raft.roles.borrow().leader.is_none() {
@@ -269,6 +279,7 @@ async fn exchange_hellos(
     let (member, oldest) = (peer.member, *shared.options.oldest_protocol.borrow());
     own.write(oldest, connection.writer.out());
     connection.writer.flush().await?;
+
     let answer = connection.reader.frame(HELLO_BYTES_MAX).await?;
     if answer.kind == Kind::Rejection {
         return Err(HandshakeError::RejectedByPeer(Rejection::read(&answer.body)));
@@ -277,6 +288,7 @@ async fn exchange_hellos(
     if hello.from != member || hello.to != shared.options.member || hello.cluster != shared.options.cluster {
         return Err(HandshakeError::NotPeer);
     }
+
     let incarnation = hello.incarnation;
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
     shared.received_hello(peer, hello, host).map_err(HandshakeError::Rejected)?;

@@ -45,7 +45,7 @@ const READ_BYTES: usize = 64 * 1_024;
 /// A larger buffer is freed when it is empty, so that idle connections need little memory.
 const BUFFER_KEPT_MAX: usize = 512 * 1_024;
 
-/// The same for the connections of replicas, of which a member can have thousands.
+/// The same limit for the connections of replicas. It is lower, because a member can have thousands of them.
 const REPLICA_BUFFER_KEPT_MAX: usize = 4 * 1_024;
 
 /// Why a connection ended.

@@ -34,9 +34,9 @@ pub struct PeerConnections {
 /// The address from which a connection has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// That of the peer, or of its NAT router.
+    /// The address is that of the peer, or of its NAT router.
     Own(IpAddr),
-    /// It may be that of a proxy or a load balancer.
+    /// The address may be that of a proxy or a load balancer.
     Relay(IpAddr),
 }
 

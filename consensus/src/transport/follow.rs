@@ -4,6 +4,9 @@
 //! connection ends, the replica connects to another member, which continues after the last entry that the replica has.
 //!
 //! A replica that reaches no member of the group follows another replica for ten seconds, and so learns the new addresses of the group.
+//!
+//! Two terms come from other files. The *entry* is the address at which a replica that reaches no peer port connects to the API port of
+//! some member. A *copy* is a second process with the same member id, as after a disk was cloned.
 
 use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
 
@@ -105,7 +108,10 @@ async fn follow_any(shared: &Shared, leaderless: &mut Leaderless) {
     }
 }
 
-/// Peer ports come before the entry, because all replicas may have joined at the same member, and should not all follow it.
+/// Connects to the first of these members that accepts this replica, or else to the entry.
+///
+/// The peer ports come first, because all replicas may have joined at the same member, and should not all follow it. The entry comes first
+/// only with a proxy, or if no peer port seems to be reachable.
 async fn connect_any(shared: &Shared, members: &[u64]) -> Option<(Arc<Peer>, Established)> {
     let keepalive_seconds = u16::try_from(shared.options.replica_keepalive.as_secs()).unwrap_or(u16::MAX);
     let purpose = Purpose::Follow { keepalive_seconds };
@@ -120,12 +126,15 @@ async fn connect_any(shared: &Shared, members: &[u64]) -> Option<(Arc<Peer>, Est
             return connected;
         }
     }
+
     let superseded = shared.suspects_copy.subscribe();
     for peer in members.iter().filter_map(|member| shared.peers.get_or_add(*member)) {
         if let Ok(established) = connect(shared, &peer, purpose).await {
             return Some((peer, established));
         }
-        // Another member would accept a copy, because it does not know the real host.
+
+        // This process was rejected as a copy. It must not try another member, which would accept it because it does not know the real
+        // host.
         if superseded.has_changed().unwrap_or_default() {
             return None;
         }
@@ -144,6 +153,7 @@ fn candidates(shared: &Shared, leaderless: Option<u64>) -> Vec<u64> {
     let mut nodes = Vec::from_iter(nodes);
     let same_site = shared.options.same_site.borrow().clone();
     let suspects_copy = *shared.suspects_copy.borrow();
+
     nodes.sort_by_cached_key(|id| {
         let order = match suspects_copy && members.contains(id) {
             true => id ^ shared.options.member,
@@ -151,6 +161,7 @@ fn candidates(shared: &Shared, leaderless: Option<u64>) -> Vec<u64> {
         };
         (!members.contains(id), leaderless == Some(*id), !same_site.contains(id), order)
     });
+
     let known = nodes.iter().filter(|id| members.contains(id)).count();
     nodes.truncate(known + OTHERS_MAX);
     nodes
@@ -162,16 +173,19 @@ async fn follow(shared: &Shared, peer: &Peer, connected: Established, leaderless
     shared.incidents.remove(&Incident::Superseded);
     connection.use_for_replica(shared.options.replica_keepalive);
     tracing::info!("following member {:016x} at {address}", peer.member);
+
     peer.followed.send_replace(true);
     // Requests from before this connection have failed already.
     peer.clear_queue().report(&shared.raft, peer.member, &Refusal::NoLeader);
     peer.set_state(OutboundState::Connected { address });
     shared.raft.until_queued(|raft| raft.set_source(Some(peer.member))).await;
+
     let reason = tokio::select! {
         reason = follow_until_end(shared, peer, &mut connection, leaderless) => reason,
         () = peer.replaced(incarnation) => "it has restarted".to_owned(),
         Ok(()) = settings.advertise.changed() => "the address of this node has changed".to_owned(),
     };
+
     shared.raft.until_queued(|raft| raft.set_source(None)).await;
     peer.set_state(OutboundState::Connecting { failure: None });
     peer.followed.send_replace(false);
@@ -181,6 +195,7 @@ async fn follow(shared: &Shared, peer: &Peer, connected: Established, leaderless
     );
 }
 
+/// Exchanges frames with the member, and returns why this replica stops following it.
 async fn follow_until_end(
     shared: &Shared,
     peer: &Peer,
@@ -207,9 +222,9 @@ async fn follow_until_end(
     }
 }
 
-/// Finds members without a leader.
+/// Makes a replica leave a member that has no leader.
 struct Leaderless {
-    /// The last one. The next round tries it after the others.
+    /// The member that was last left for this reason. The next round tries it after the others.
     member: Option<u64>,
     /// How long the next member may be without a leader.
     limit: Backoff,
@@ -266,7 +281,7 @@ async fn reachable_peer_port(shared: &Shared, followed: &Peer) {
     }
 }
 
-/// Returns when a copy of this replica is suspected, and both must follow another member than this one.
+/// Returns when a copy of this replica is suspected, and the member at which both must meet is not the followed one.
 async fn copy_elsewhere(shared: &Shared, followed: u64) {
     let mut suspected = shared.suspects_copy.subscribe();
     while suspected.changed().await.is_ok() && candidates(shared, None).first() == Some(&followed) {}

@@ -1,4 +1,5 @@
-//! The time limit and the errors of a handshake, for both sides.
+//! The time limit and the errors of the handshake between two nodes, for both sides. A handshake consists of TLS and the exchange of
+//! hellos, the first frames. This file classifies its failures, and words them for the operator.
 
 use std::{io, time::Duration};
 
@@ -41,8 +42,8 @@ pub(crate) enum Expiry {
 }
 
 impl HandshakeError {
-    /// A node tries others to find a member of the raft group, and a restarted one waits for the end of its old connections. So these
-    /// rejections are normal.
+    /// Whether this failure is normal, and needs no warning. A node tries several others to find a member of the raft group, and a
+    /// restarted one waits for the end of its old connections.
     pub(crate) fn is_expected(&self) -> bool {
         matches!(self.rejection(), Some(Rejection::NotInGroup | Rejection::Replica | Rejection::Busy))
     }

@@ -27,8 +27,8 @@ use crate::{
     status::Roles,
 };
 
-/// How long a replica serves another one: enough for the records of the current members. The members that the other replica knows
-/// may all have been replaced while it was off.
+/// How long a replica lets another replica follow it. That is enough to send the records of the current members. The other replica needs
+/// them if all members that it knows were replaced while it was off.
 const REPLICA_FOLLOWED_MAX: Duration = Duration::from_secs(10);
 
 /// A connection whose client was identified as a member.
@@ -49,6 +49,7 @@ pub(crate) enum Restriction {
     None,
     /// Its member record, which can change while the connection is open.
     Record,
+    /// Its certificate, which cannot change.
     Certificate,
 }
 
@@ -60,6 +61,7 @@ pub(crate) async fn serve(shared: &Shared, inbound: InboundConnection) {
     let mut removed = shared.removed.clone();
     let mut restricted = shared.options.restrictions.nodes.clone();
     let mut roles = shared.raft.roles.clone();
+
     let receiving = async {
         match purpose {
             Purpose::Raft => receive_messages(shared, &peer, &mut connection).await,
@@ -76,6 +78,7 @@ pub(crate) async fn serve(shared: &Shared, inbound: InboundConnection) {
             Purpose::Probe => {}
         }
     };
+
     let rejection = tokio::select! {
         () = receiving => None,
         Ok(_) = removed.wait_for(|removed| removed.contains(&peer.member)) => Some(Rejection::Removed),
@@ -92,12 +95,14 @@ pub(crate) async fn serve(shared: &Shared, inbound: InboundConnection) {
         () = peer.replaced(incarnation) => None,
         () = shared.stopping() => None,
     };
+
     if let Some(rejection) = rejection {
         tracing::info!("closing the connection from {:016x}: {rejection}", peer.member);
         connection.reject(&rejection).await;
     } else {
         connection.writer.close().await;
     }
+
     if shared.removed.borrow().contains(&peer.member) {
         lock(&shared.accepted).remove(peer.member);
     }

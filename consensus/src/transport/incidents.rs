@@ -1,4 +1,6 @@
-//! Failed connections whose cause only an operator can remove. The application turns them into alarms.
+//! Collects the failed connections whose cause only an operator can remove. The application turns them into alarms.
+//!
+//! Most incidents concern a *copy*: a second host that runs as the same member, because a disk or a virtual machine was cloned.
 
 use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
@@ -6,10 +8,10 @@ use tokio::time::Instant;
 
 use crate::panics::lock;
 
-/// A node repeats a failed attempt several times within this time.
+/// How long an incident is reported after it has last happened. A node repeats a failed attempt several times within this time.
 const KEPT: Duration = Duration::from_secs(25);
 
-/// Any client can cause an incident. Further ones are dropped.
+/// Upper limit for the incidents, because any client can cause one. Further ones are dropped.
 const INCIDENTS_MAX: usize = 64;
 
 /// Why a connection has failed.
@@ -22,7 +24,8 @@ pub enum Incident {
         /// The address of the second process.
         address: String,
     },
-    /// The original host of this member waits for its place, because the quorum depends on the vote of a copy.
+    /// A copy has taken the place of this member's original host. The original waits to get it back, because the quorum depends on the vote
+    /// of the copy.
     Displaced(u64),
     /// A host still runs, although a copy of its disk has joined in its place.
     Replaced {

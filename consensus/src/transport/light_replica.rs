@@ -1,6 +1,7 @@
 //! A replica without a log and a store, for benchmarks: thousands of them run in one process.
 //!
-//! It has a real connection to a member, and receives every entry. [`LightReplica::process`] has the part of the raft thread.
+//! It has a real connection to a member, and receives every entry, but only counts it. It has no raft thread: the benchmark calls
+//! [`LightReplica::process`] instead.
 
 use std::{fs, sync::Arc};
 
@@ -34,6 +35,7 @@ pub struct LightReplica {
     applied: u64,
     snapshots: u64,
     tasks: [JoinHandle<()>; 2],
+    /// The senders of the transport's channels. The transport would stop if they were dropped.
     _kept: (watch::Sender<Addresses>, watch::Sender<Removed>, watch::Sender<bool>),
 }
 
@@ -48,6 +50,7 @@ impl LightReplica {
         let (addresses, addresses_receiver) = watch::channel(addresses);
         let (removed, removed_receiver) = watch::channel(Removed::new());
         let (stop, stopping) = watch::channel(false);
+
         let raft = Raft {
             inputs,
             status: watch::channel(Status::default()).1,
@@ -58,6 +61,7 @@ impl LightReplica {
             check: |_| Ok(()),
             check_snapshot: |_| Ok(0),
         };
+
         let peers = Arc::new(Peers::new(options.member));
         let shared =
             Shared::new(options, peers.clone(), raft, addresses_receiver, removed_receiver, stopping);

@@ -52,7 +52,7 @@ pub struct Options {
     pub socket_priority: u32,
     /// The nodes that may only follow, and report about themselves.
     pub restrictions: Restrictions,
-    /// The way of a replica that reaches no peer port.
+    /// Where this node connects while it is a replica that reaches no peer port.
     pub entry: Option<Arc<dyn Entry>>,
 }
 

@@ -87,7 +87,9 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>) {
         addresses.mark_unchanged();
         learned.mark_unchanged();
         tls.mark_unchanged();
+
         let attempt = attempt(&shared, &peer).await;
+
         let is_rejected = matches!(attempt, Attempt::Rejected);
         let wait = match attempt {
             Attempt::Succeeded => {
@@ -129,8 +131,9 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>) {
 
 /// Connects, and sends until the connection ends.
 ///
-/// It pauses while this node follows the peer. Both connections would take from one queue, and the peer serves a replica only after
-/// its status has arrived on the replica's own connection. A handshake is completed first, because the peer warns about a broken one.
+/// The attempt pauses while this node follows the peer as a replica. Otherwise both connections would take from one queue, and the
+/// replica's status could leave on this one, although the peer awaits it on the other. A running handshake is completed first, because the
+/// peer warns about a broken one.
 async fn attempt(shared: &Shared, peer: &Peer) -> Attempt {
     let mut followed = peer.followed.subscribe();
     let connecting = async {

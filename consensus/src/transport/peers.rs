@@ -110,7 +110,7 @@ pub(crate) struct Peer {
     pub(crate) peer_connected: Notify,
     /// Whether this node follows the peer as a replica.
     pub(crate) followed: watch::Sender<bool>,
-    /// The process that speaks for the peer.
+    /// The process that counts as this member. There can be a second one after a restart, or if the disk was cloned.
     process: Mutex<Option<Process>>,
     /// The incarnation of that process; 0 before its first hello.
     incarnation: watch::Sender<u64>,
@@ -191,7 +191,7 @@ impl Peer {
         lock(&self.snapshot).is_some()
     }
 
-    /// Decides whether the sender of a hello speaks for the peer. `is_replica` is the role of this node.
+    /// Decides whether the process that has sent a hello counts as this member. `is_replica` is the role of this node.
     pub(crate) fn admit(&self, hello: &Hello, address: &str, is_replica: bool) -> Admission {
         let PeerConnections { inbound, follows, .. } = self.connections();
         let contact = match self.is_connected() {
@@ -199,6 +199,7 @@ impl Peer {
             is_connected if follows || is_connected => Contact::Idle,
             _ => Contact::None,
         };
+
         let mut process = lock(&self.process);
         let admission = process.get_or_insert_with(|| Process::new(hello, address)).admit(
             Process::new(hello, address),
@@ -216,7 +217,7 @@ impl Peer {
         admission
     }
 
-    /// Returns when another process than this one speaks for the peer.
+    /// Returns when another process than the one with this incarnation counts as this member.
     pub(crate) async fn replaced(&self, incarnation: u64) {
         // The sender exists as long as `self`.
         let _ = self.incarnation.subscribe().wait_for(|current| *current != incarnation).await;

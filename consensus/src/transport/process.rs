@@ -1,7 +1,10 @@
-//! Decides which process speaks for a member. There is a second one after a restart, and if the disk of the member was copied.
+//! Decides which process counts as a member when two connect with the same member id.
 //!
-//! The process on the member's first hardware precedes others, and then the one that has run longer. All members use this order, so
-//! they choose the same process. A process without a connection keeps no other one out.
+//! That happens briefly after a restart, and for ever if the disk of the member was cloned. The second process is then a *copy*, and must
+//! be kept out, because two processes with one id could vote twice. Each process has a random *incarnation* number, which tells them apart.
+//!
+//! A process on the member's first hardware precedes others, and then the one that has run longer. All members use this order, so they
+//! choose the same process. A process without a connection keeps no other one out.
 
 use std::time::Duration;
 
@@ -9,13 +12,15 @@ use tokio::time::Instant;
 
 use super::wire::hello::Hello;
 
-/// If two processes have connections for this long, the earlier one has not ended: a silent connection of raft ends before.
+/// If the earlier process is still connected this long after a new one has appeared, the new one is a copy and not a restart. The raft
+/// connection of a process that has ended times out before that.
 const COPY_AFTER: Duration = Duration::from_secs(5);
 
-/// The process that speaks for a member.
+/// The process that counts as a member.
 #[derive(Debug)]
 pub(crate) struct Process {
     incarnation: u64,
+    /// Whether it runs on other hardware than the member did at first.
     has_moved: bool,
     /// How long it had run at `seen`.
     running: Duration,
@@ -32,12 +37,12 @@ struct Rival {
     copy_from: Instant,
 }
 
-/// What the connections of a process say about it.
+/// What the connections of the earlier process say about whether it still runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Contact {
-    /// It has none.
+    /// It has no connection.
     None,
-    /// It has one with rare keepalives, so it may have ended minutes ago.
+    /// It has a connection with rare keepalives, so it may have ended minutes ago.
     Idle,
     /// It has run some seconds ago.
     Recent,
@@ -46,9 +51,9 @@ pub(crate) enum Contact {
 /// What happens to a new connection.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Admission {
-    /// Its process speaks for the member.
+    /// Its process counts as the member.
     Accepted,
-    /// The same, and the process at this address, which did so until now, is a copy.
+    /// Its process counts as the member, and the earlier one, at this address, is a copy.
     ReplacesCopy(String),
     /// The earlier process may have ended. The new one must try again.
     Later,
@@ -74,11 +79,13 @@ impl Process {
             self.address = new.address;
             return Admission::Accepted;
         }
+
         let now = new.seen;
         if contact != Contact::None && new.precedes(self) {
             let rival = Some(Rival { incarnation: self.incarnation, copy_from: now });
             return Admission::ReplacesCopy(std::mem::replace(self, Process { rival, ..new }).address);
         }
+
         match (contact, self.rival.as_ref().filter(|rival| rival.incarnation == new.incarnation)) {
             (Contact::Idle | Contact::Recent, Some(rival)) if now >= rival.copy_from => Admission::Copy,
             (Contact::Recent, Some(_)) => Admission::Later,
@@ -94,6 +101,7 @@ impl Process {
         }
     }
 
+    /// Whether this process has the better claim: it is on the first hardware and the other is not, or else it has run longer.
     fn precedes(&self, other: &Process) -> bool {
         let rank = |process: &Process| {
             (!process.has_moved, process.running.saturating_add(self.seen.duration_since(process.seen)))

@@ -1,4 +1,5 @@
-//! Questions to every node, on the connections that exist already.
+//! Sends a question to every node and collects the answers, on the connections that exist already. The application uses this to ask for
+//! facts that only a host knows, such as its listeners. The content is opaque here.
 //!
 //! A member of the raft group asks the other members of the group, and each of them asks the replicas that follow it. The answers
 //! return on the same connections.
@@ -27,6 +28,7 @@ use crate::{
     status::Roles,
 };
 
+/// Sends, relays and collects the questions and answers of this node.
 pub(crate) struct Questions {
     pub(crate) member: u64,
     pub(crate) peers: Arc<Peers>,

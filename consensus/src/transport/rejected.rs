@@ -23,10 +23,11 @@ const CLOCK_STEP_MIN: Duration = Duration::from_secs(60);
 /// A rejection that comes later than this after the end of a pause begins a new series.
 const SERIES_GAP: Duration = Duration::from_secs(2 * 60);
 
-/// The rejections since the last connection. The receivers are the tasks that pause.
+/// The pause after the rejections since the last accepted connection. Each task that pauses subscribes to the channel.
 #[derive(Default)]
-pub(crate) struct Rejected(watch::Sender<Option<Series>>);
+pub(crate) struct RejectionBackoff(watch::Sender<Option<Series>>);
 
+/// Rejections that have followed each other.
 #[derive(Clone, Copy)]
 struct Series {
     first: Instant,
@@ -34,7 +35,7 @@ struct Series {
     next_attempt: Instant,
 }
 
-impl Rejected {
+impl RejectionBackoff {
     /// Notes a rejection that another attempt will not change.
     pub(crate) fn note(&self) {
         let now = Instant::now();
@@ -89,7 +90,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn rejected_node_makes_few_attempts_in_a_day() {
-        let rejected = Rejected::default();
+        let rejected = RejectionBackoff::default();
         let start = Instant::now();
 
         let mut minutes = Vec::new();
@@ -106,7 +107,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn outage_after_a_rejection_causes_no_pause() {
-        let rejected = Rejected::default();
+        let rejected = RejectionBackoff::default();
         rejected.note();
         sleep(PAUSE_MAX).await;
 
@@ -120,7 +121,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn connection_ends_the_pause_of_other_tasks() {
-        let rejected = Rejected::default();
+        let rejected = RejectionBackoff::default();
         rejected.note();
         sleep(SERIES_GAP / 2).await;
         rejected.note();

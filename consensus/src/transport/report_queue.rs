@@ -1,4 +1,7 @@
-//! The reports of nodes that this member sends to the leader.
+//! The queue of node reports that this member sends to the leader: its own, and those of its replicas.
+//!
+//! Only the latest report of each node is kept. It is first *unsent*, then *unconfirmed*, and after one tick *overdue*. The next tick makes
+//! an overdue report unsent again. The leader's confirmation ends this cycle.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +34,7 @@ impl ReportQueue {
         reports
     }
 
-    /// The leader has received a report.
+    /// Notes that the leader has received a report. The report that a replica has disconnected is then forgotten.
     pub(crate) fn confirm(&mut self, node: u64, number: u64) {
         let Some(latest) = self.latest.get(&node).filter(|latest| latest.number == number) else { return };
         let is_connected = latest.report.report.is_some();

@@ -1,4 +1,5 @@
-//! Reports of the nodes. They are not in the log, so they cost no disk writes.
+//! Carries the report of each node, such as its status of enforcement, to the leader. Reports are not in the log, so they cost no disk
+//! writes.
 //!
 //! A replica sends its report to the member that it follows. A member keeps the latest reports of its replicas and its own one, and
 //! sends them to the leader: when they change, and to every new leader. The leader passes them to the application, and confirms
@@ -26,14 +27,16 @@ const CONFIRMATION_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Sends the reports until the transport stops.
 pub(crate) async fn run(shared: Arc<Shared>) {
+    // When the way to the leader changes, all reports are sent again.
     let route = |roles: &Roles| (roles.leader, roles.term, roles.source);
     let node = shared.options.member;
     let mut own_report = shared.options.report.clone();
     own_report.mark_changed();
     let mut roles = shared.raft.roles.clone();
-    let mut used = route(&roles.borrow());
+    let mut known_route = route(&roles.borrow());
     let mut confirmation = interval(CONFIRMATION_INTERVAL);
     confirmation.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
         let is_replica = roles.borrow().is_replica;
         tokio::select! {
@@ -45,12 +48,12 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             }
             Ok(()) = roles.changed() => {
                 let new = route(&roles.borrow_and_update());
-                if new == used {
+                if new == known_route {
                     continue;
                 }
                 lock(&shared.report_senders).clear();
                 sleep(SPREAD.mul_f64(random_fraction())).await;
-                used = new;
+                known_route = new;
                 lock(&shared.report_queue).send_all();
             }
             () = shared.report_added.notified() => sleep(COLLECT).await,
@@ -103,6 +106,7 @@ impl Shared {
         let node = report.node;
         let is_in_group = self.raft.roles.borrow().group.contains(&node);
 
+        // An empty report says that a replica has left the member `from`. It is outdated if the node is connected elsewhere.
         let is_outdated = {
             let mut senders = lock(&self.report_senders);
             let senders = senders.entry(node).or_default();
@@ -116,7 +120,6 @@ impl Shared {
                 senders.insert(node);
             }
 
-            // The connection to `from` has ended, but the node already follows another member, or is in the group.
             report.report.is_none() && !senders.is_empty()
         };
         if !is_outdated && self.options.reports.try_send(report).is_err() {

@@ -20,10 +20,10 @@ pub const RESTRICTED_COMMAND_BYTES_MAX: usize = 64 * 1_024;
 /// The largest report or answer. A larger one is dropped.
 const CONTENT_BYTES_MAX: usize = 1_024 * 1_024;
 
-/// Commands, also refused ones. Every node of the cluster stores them.
+/// The rate limit for commands, including refused ones. It is low, because every node of the cluster stores them.
 const WRITES: Rate = Rate { interval: Duration::from_secs(2), bytes: 4 * 1_024, burst: 30 };
 
-/// All frames. A faster node waits.
+/// The rate limit for all frames. A node that sends faster must wait.
 const FRAMES: Rate = Rate { interval: Duration::from_millis(5), bytes: 8 * 1_024, burst: 400 };
 
 /// One message of up to `bytes` in each `interval`, and `burst` of them at once. A larger message counts as several.
@@ -46,7 +46,8 @@ impl Rate {
     }
 }
 
-/// The commands of each node, by [`Rate::charge`]. A new connection must not reset them.
+/// For each node, the `paid_until` of its commands (see [`Rate::charge`]). It outlasts the connection, so that reconnecting does not reset
+/// the limit.
 pub(crate) type WriteCharges = Mutex<BTreeMap<u64, Instant>>;
 
 /// The checks for one connection of a restricted node.
@@ -54,6 +55,7 @@ pub(crate) struct Filter<'a> {
     node: u64,
     restrictions: &'a Restrictions,
     writes: &'a WriteCharges,
+    /// The `paid_until` of this connection's frames.
     frames: Instant,
 }
 
@@ -79,7 +81,8 @@ impl<'a> Filter<'a> {
         }
     }
 
-    /// The caller checks that a report or an answer names its sender. `is_in_group` is for the receiver of an answer.
+    /// Decides what happens to a payload. The caller checks that a report or an answer names its sender. `is_in_group` says whether a node
+    /// is in the raft group, which the receiver of an answer must be.
     pub(crate) fn check(&self, payload: IncomingPayload, is_in_group: impl Fn(u64) -> bool) -> Filtered {
         let is_allowed = match &payload {
             IncomingPayload::Status(_) => true,
@@ -115,6 +118,7 @@ impl<'a> Filter<'a> {
         if is_allowed { Filtered::Accepted(Box::new(payload)) } else { Filtered::Dropped }
     }
 
+    /// Checks the rate and the size of a command, and returns the command that the application has rebuilt from it.
     fn check_command(&self, command: &[u8]) -> Result<Vec<u8>, Refusal> {
         let paid_until = lock(self.writes).get(&self.node).copied();
         if paid_until.is_some_and(|paid_until| !WRITES.delay(paid_until).is_zero()) {

@@ -25,7 +25,7 @@ use super::{
     peers::Peer,
     restricted::{Filter, Filtered},
     shared::Shared,
-    snapshot::send::{SendError, send_frames},
+    snapshot::send::{TransferError, send_frames},
     wire::{
         frame::FRAME_BYTES_MAX,
         payload::{self, Endpoints},
@@ -38,8 +38,8 @@ use crate::message::{
 /// The replica compares its data with the voters' data in this interval.
 const GROUP_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A member sends entries to its replicas again after this time for each of them. Otherwise many small writes would use all its
-/// processor time. The next update then has all entries since the last one.
+/// The pause between two updates is this time multiplied by the number of replicas. Otherwise many small writes would use all processor
+/// time of the member. The next update has all entries since the last one.
 const PAUSE_PER_REPLICA: Duration = Duration::from_micros(20);
 
 /// The shortest pause after raft's queue was full.
@@ -55,7 +55,7 @@ pub(crate) async fn serve(shared: &Shared, peer: &Peer, connection: &mut Connect
     let Connection { reader, writer } = connection;
     let (commit, reported) = watch::channel(None);
     let Err(error) = tokio::select! {
-        result = receive(shared, peer, reader, filter, &commit) => result.map_err(SendError::from),
+        result = receive(shared, peer, reader, filter, &commit) => result.map_err(TransferError::from),
         result = send(shared, peer, writer, reported) => result,
     };
     tracing::info!("replica {:016x} does not follow this member any more: {error}", peer.member);
@@ -124,15 +124,17 @@ fn is_for_replicas(payload: &IncomingPayload) -> bool {
     }
 }
 
+/// Sends the log and the queued answers to the replica. `reported` is the last committed entry that the replica reports.
 async fn send(
     shared: &Shared,
     peer: &Peer,
     writer: &mut FrameWriter,
     mut reported: watch::Receiver<Option<u64>>,
-) -> Result<Infallible, SendError> {
+) -> Result<Infallible, TransferError> {
     let closed = |_| ConnectionError::Closed;
     let commit = reported.wait_for(Option::is_some).await.map_err(closed)?.unwrap_or_default();
     tracing::info!("replica {:016x} follows this member after entry {commit}", peer.member);
+
     if shared.raft.roles.borrow().group.contains(&peer.member) {
         // It has just entered the Raft group, so the leader sends it the log. This connection helps only if the leader cannot
         // reach it.
@@ -141,11 +143,16 @@ async fn send(
             error = writer.send_keepalives() => return Err(error.into()),
         }
     }
-    let (mut newest, mut roles) = (shared.raft.newest.clone(), shared.raft.roles.clone());
+
+    let mut newest = shared.raft.newest.clone();
+    let mut roles = shared.raft.roles.clone();
     let keepalive = interval(writer.keepalive);
     let mut updates = Updates { shared, peer, writer, reported, commit, group: None, keepalive };
-    let (replicas, mut next_update) = (Counted::new(&shared.raft.replicas), Instant::now());
-    let (mut is_outdated, mut answers) = (true, Vec::new());
+    let replicas = Counted::new(&shared.raft.replicas);
+
+    let mut next_update = Instant::now();
+    let mut is_outdated = true;
+    let mut answers = Vec::new();
     loop {
         if is_outdated && Instant::now() >= next_update {
             is_outdated = !updates.send_missing().await?;
@@ -210,16 +217,17 @@ struct Updates<'a> {
 
 impl<'a> Updates<'a> {
     /// Sends everything that the replica does not have. Returns whether it then has everything.
-    async fn send_missing(&mut self) -> Result<bool, SendError> {
+    async fn send_missing(&mut self) -> Result<bool, TransferError> {
         let mut permit = None;
         while let Some(next) = self.next_update().await {
             let Some(ReplicaUpdate { group, log, last }) = &next.update else { break };
             if permit.is_none() && matches!(log, Some(Payload::Snapshot { .. })) {
-                // The store keeps the state of a snapshot as long as the snapshot exists, so it must not wait.
+                // The store cannot purge while a snapshot exists. So drop this one while waiting for a permit, and ask for it again.
                 drop(next);
                 permit = Some(self.snapshot_permit().await?);
                 continue;
             }
+
             if self.is_due(group) {
                 outbound::encode(self.writer.out(), &Payload::Group(group.clone()));
                 self.group = Some((group.clone(), Instant::now()));
@@ -231,6 +239,7 @@ impl<'a> Updates<'a> {
                 Some(log) => self.writer.add_compressed(next.frames.get_or_init(|| compressed(log))),
                 None => {}
             }
+
             if !self.writer.out().is_empty() {
                 outbound::flush(self.peer, self.writer, 1).await?;
                 self.keepalive.reset();
@@ -244,7 +253,7 @@ impl<'a> Updates<'a> {
     }
 
     /// Waits until few enough snapshots are being sent to replicas.
-    async fn snapshot_permit(&mut self) -> Result<SemaphorePermit<'a>, SendError> {
+    async fn snapshot_permit(&mut self) -> Result<SemaphorePermit<'a>, TransferError> {
         let shared = self.shared;
         tokio::select! {
             permit = shared.replica_snapshots.acquire() => permit.map_err(|_| ConnectionError::Closed.into()),
@@ -262,7 +271,7 @@ impl<'a> Updates<'a> {
         Some(Arc::new(SharedUpdate { update: Some(update?), ..SharedUpdate::default() }))
     }
 
-    /// A new leader is reported at once, new data of the voters at most every [`GROUP_INTERVAL`].
+    /// Whether to send the status of the group. A new leader is reported at once, new data of the voters at most every [`GROUP_INTERVAL`].
     fn is_due(&self, group: &GroupStatus) -> bool {
         self.group.as_ref().is_none_or(|(sent, at)| {
             sent.leader != group.leader || (sent != group && at.elapsed() >= GROUP_INTERVAL)
@@ -276,7 +285,7 @@ impl<'a> Updates<'a> {
         state: &SnapshotBody,
         index: u64,
         permit: Option<SemaphorePermit<'_>>,
-    ) -> Result<(), SendError> {
+    ) -> Result<(), TransferError> {
         let bytes = send_frames(self.peer, self.writer, message, state).await?;
         drop(permit);
         tracing::info!("sent a snapshot of {bytes} bytes to replica {:016x}", self.peer.member);

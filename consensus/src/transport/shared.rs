@@ -1,4 +1,5 @@
-//! Settings and state that all tasks of the transport use.
+//! The settings and the state that all tasks of the transport share, and the steps that both sides of a connection need: building and
+//! handling a hello, finding the addresses of a member, and passing payloads to raft.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,7 +21,7 @@ use super::{
     peers::{Peer, Peers},
     process::Admission,
     questions::Questions,
-    rejected::Rejected,
+    rejected::RejectionBackoff,
     report_queue::ReportQueue,
     restricted::WriteCharges,
     wire::{
@@ -41,7 +42,7 @@ const CLOCK_OFFSET_WARN_MS: u64 = 10_000;
 /// Snapshots that are sent to replicas at once.
 const REPLICA_SNAPSHOTS_MAX: usize = 16;
 
-/// Members by node.
+/// For each node, the members through which its reports arrive.
 pub(crate) type ReportSenders = BTreeMap<u64, BTreeSet<u64>>;
 
 pub(crate) struct Shared {
@@ -60,17 +61,19 @@ pub(crate) struct Shared {
     pub(crate) report_queue: Mutex<ReportQueue>,
     /// Notified when a replica has sent a report.
     pub(crate) report_added: Notify,
-    /// On the leader: the members to which each node is connected, by their reports. A member notices later that a replica follows
-    /// another one.
+    /// On the leader: the members to which each node is connected, by their reports. There can be two, because a member notices only later
+    /// that its replica follows another one.
     pub(crate) report_senders: Mutex<ReportSenders>,
+    /// The rate limits for the writes of restricted nodes.
     pub(crate) write_charges: WriteCharges,
     pub(crate) stop: watch::Receiver<bool>,
     pub(crate) log_dedup: LogDedup,
     pub(crate) incidents: Incidents,
-    pub(crate) rejection: Rejected,
+    /// Slows down the attempts to connect while the cluster rejects this node.
+    pub(crate) rejection: RejectionBackoff,
     /// Whether a second process may run as this replica. Each new sign of it notifies the receivers.
     pub(crate) suspects_copy: watch::Sender<bool>,
-    /// `None` before the first connection that this node has opened.
+    /// How this node has last reached a member. `None` before the first connection that it has opened.
     pub(crate) way: Mutex<Option<Way>>,
     started: Instant,
 }
@@ -79,6 +82,7 @@ pub(crate) struct Shared {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Way {
     PeerPort,
+    /// At the API port, through the address in `Options::entry`.
     Entry,
 }
 
@@ -115,7 +119,7 @@ impl Shared {
             stop,
             log_dedup: LogDedup::default(),
             incidents: Incidents::default(),
-            rejection: Rejected::default(),
+            rejection: RejectionBackoff::default(),
             suspects_copy: watch::Sender::new(false),
             way: Mutex::default(),
             started: Instant::now(),
@@ -155,7 +159,7 @@ impl Shared {
         }
     }
 
-    /// Stores what the process at `address` reports about itself, if it speaks for the peer.
+    /// Stores what the process at `address` reports about itself. Rejects that process if another one counts as the peer.
     pub(crate) fn received_hello(&self, peer: &Peer, hello: Hello, address: &str) -> Result<(), Rejection> {
         let is_replica = self.raft.roles.borrow().is_replica;
         let add_copy = |address| self.incidents.add(Incident::Copy { member: peer.member, address });
@@ -168,12 +172,14 @@ impl Shared {
                 return Err(Rejection::Superseded);
             }
         }
+
         let offset_ms = i64::try_from(i128::from(hello.now_ms) - i128::from(now_ms())).unwrap_or(i64::MAX);
         self.log_clock_offset(peer.member, offset_ms);
         self.learn_addresses(hello);
         Ok(())
     }
 
+    /// Stores the addresses that a member of the raft group advertises in its hello.
     fn learn_addresses(&self, Hello { from, purpose, advertise, .. }: Hello) {
         let group = self.raft.roles.borrow().group.clone();
         // The change that has added a member may not be applied here yet.

@@ -1,4 +1,7 @@
-//! A snapshot that is sent to a member, and the report to raft about the result.
+//! A snapshot that waits to be sent to a member, and the report to raft about the result.
+//!
+//! Raft sends nothing else to that member until it learns how the transfer has ended. So a [`SnapshotJob`] reports a failure whenever it is
+//! dropped without a result.
 
 use std::sync::{Arc, Mutex};
 

@@ -1,4 +1,7 @@
 //! Runs the transport: starts its tasks, restarts those that panic, and stops them.
+//!
+//! [`TransportHandle`] owns the running transport. [`TransportStatus`] is the handle that other crates clone, to read the state of the
+//! connections and to send questions and probes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -189,9 +192,11 @@ async fn supervise(shared: Arc<Shared>, listener: Option<TcpListener>, _running:
         listener.map(|listener| tokio::spawn(accept::run(shared.clone(), listener, accept::PENDING_LIMITS)));
     let mut removed = shared.removed.clone();
     let mut roles = shared.raft.roles.clone();
-    let (mut following, mut reporting) = (None, None);
+    let mut following = None;
+    let mut reporting = None;
     let mut tasks = PeerTasks::default();
     let mut check = interval(CHECK_INTERVAL);
+
     // The task that accepts connections cannot be restarted, because the listener ends with it.
     while !accepting.as_ref().is_some_and(JoinHandle::is_finished) {
         keep_running(&mut following, follow::run(shared.clone()));
@@ -210,6 +215,7 @@ async fn supervise(shared: Arc<Shared>, listener: Option<TcpListener>, _running:
             () = shared.stopping() => break,
         }
     }
+
     tasks.stop().await;
     if let Some(following) = following {
         let _ = timeout(STOP_TIMEOUT, following).await;
@@ -226,8 +232,10 @@ fn group_members(roles: &Roles) -> BTreeSet<u64> {
     if roles.is_replica { BTreeSet::new() } else { roles.group.clone() }
 }
 
-/// The nodes that have connected as members of the raft group. The change that added them, or this node, may not be applied here
-/// yet. But two nodes that have left the group must not keep their connections because of each other.
+/// The nodes that have connected as members of the raft group, and that this node therefore sends to.
+///
+/// The change that added them, or this node, may not be applied here yet. So an unknown node counts too, but only for `CHANGE_TIMEOUT`.
+/// Otherwise two nodes that have left the group would keep their connections because of each other.
 fn connected_members(shared: &Shared) -> BTreeSet<u64> {
     let known = shared.raft.roles.borrow().group.clone();
     let accepted = lock(&shared.accepted);

@@ -1,4 +1,5 @@
-//! Checks two fields of a log file that have no checksum: the alignment of the file, and the compression of a record.
+//! Protects raft-engine from two fields of a log file that have no checksum: the alignment of the file, and the compression of a record.
+//! They are checked here before raft-engine reads the file.
 //!
 //! Both are 0 in our logs. With another value, raft-engine calculates the size of a buffer from damaged data. If this
 //! allocation fails, the process aborts at every start, and the member cannot fetch a new copy.
@@ -32,14 +33,16 @@ impl RecordHeader {
     /// Returns `None` if raft-engine does not accept the header. `available` is the size of the file from the header on.
     pub(super) fn parse(bytes: &[u8], available: usize) -> Option<RecordHeader> {
         let word = |at: usize| Some(u64::from_be_bytes(*bytes.get(at..)?.first_chunk()?));
-        let (length, footer) = (usize::try_from(word(0)? >> 8).ok()?, usize::try_from(word(8)?).ok()?);
+        let length = usize::try_from(word(0)? >> 8).ok()?;
+        let footer = usize::try_from(word(8)?).ok()?;
         let compression = bytes[COMPRESSION_OFFSET];
+
         let is_valid = compression <= 1 && length <= available && (Self::BYTES..=length).contains(&footer);
         is_valid.then_some(RecordHeader { length, is_compressed: compression == 1, footer })
     }
 }
 
-/// Returns the offset of the first of these fields that is damaged. raft-engine finds all other damage itself.
+/// Returns the offset of the first alignment or compression field that is not 0. raft-engine finds all other damage itself.
 pub(super) fn damaged_field(file: impl Read + Seek, size: usize) -> io::Result<Option<usize>> {
     let mut file = BufReader::new(file);
     let mut at = FILE_START_BYTES;
@@ -55,6 +58,7 @@ pub(super) fn damaged_field(file: impl Read + Seek, size: usize) -> io::Result<O
         }
         _ => return Ok(None),
     }
+
     while let Some(bytes) = read::<{ RecordHeader::BYTES }>(&mut file)?
         && let Some(record) = RecordHeader::parse(&bytes, size.saturating_sub(at))
     {

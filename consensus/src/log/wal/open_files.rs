@@ -18,11 +18,12 @@ pub(super) struct OpenFiles {
     /// The device and the inode of each file.
     inodes: BTreeMap<PathBuf, (u64, u64)>,
     last_write: Option<LastWrite>,
-    /// A moved file can return, but an overwritten one stays damaged.
+    /// A file that was found to be overwritten. It is remembered, because unlike a moved file it cannot return.
     overwritten: Option<PathBuf>,
 }
 
-/// `cp` keeps the inode of its target, so only the content shows that an older copy has replaced a file.
+/// The last bytes that the log has written, and their place. `cp` keeps the inode of its target, so only the content shows that an older
+/// copy has replaced a file.
 struct LastWrite {
     path: PathBuf,
     file: Arc<File>,
@@ -43,7 +44,7 @@ impl OpenFiles {
 
     /// Notes a write that has ended at the offset `end`.
     pub(super) fn written(&mut self, path: &Path, file: Arc<File>, bytes: &[u8], end: u64) {
-        // The new bytes would hide that the earlier ones are gone.
+        // Check the previous write first, because the new bytes would hide that the earlier ones are gone.
         self.check_last_write();
         self.last_write = bytes.last_chunk().map(|bytes| LastWrite {
             path: path.to_owned(),

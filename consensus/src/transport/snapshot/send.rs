@@ -44,7 +44,7 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 
 /// Why a snapshot did not arrive.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum SendError {
+pub(crate) enum TransferError {
     #[error(transparent)]
     Connect(#[from] ConnectError),
     #[error("{0}")]
@@ -99,7 +99,7 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>) {
 }
 
 /// Sends the snapshot and returns its size when the peer has accepted it.
-async fn send(shared: &Shared, peer: &Peer, job: &SnapshotJob) -> Result<u64, SendError> {
+async fn send(shared: &Shared, peer: &Peer, job: &SnapshotJob) -> Result<u64, TransferError> {
     let Connection { mut reader, mut writer } = connect(shared, peer, Purpose::Snapshot).await?.connection;
     let sent = tokio::select! {
         // A rejection explains why a write fails at the same moment.
@@ -108,11 +108,11 @@ async fn send(shared: &Shared, peer: &Peer, job: &SnapshotJob) -> Result<u64, Se
         sent = send_frames(peer, &mut writer, &job.message, &job.state) => sent,
     };
     let bytes = match sent {
-        Err(SendError::Connection(error)) => {
+        Err(TransferError::Connection(error)) => {
             // The peer may have sent a rejection before it closed the connection.
             return Err(match timeout(REJECTION_TIMEOUT, receive_answer(&mut reader)).await {
-                Ok(Err(SendError::Rejected(rejection))) => SendError::Rejected(rejection),
-                _ => SendError::Connection(error),
+                Ok(Err(TransferError::Rejected(rejection))) => TransferError::Rejected(rejection),
+                _ => TransferError::Connection(error),
             });
         }
         sent => sent?,
@@ -120,7 +120,7 @@ async fn send(shared: &Shared, peer: &Peer, job: &SnapshotJob) -> Result<u64, Se
     tokio::select! {
         answer = receive_answer(&mut reader) => answer?,
         error = writer.send_keepalives() => return Err(error.into()),
-        () = sleep(CHECK_TIMEOUT) => return Err(SendError::NotChecked),
+        () = sleep(CHECK_TIMEOUT) => return Err(TransferError::NotChecked),
     }
     writer.close().await;
     Ok(bytes)
@@ -132,10 +132,10 @@ pub(crate) async fn send_frames(
     writer: &mut FrameWriter,
     message: &Message,
     state: &SnapshotBody,
-) -> Result<u64, SendError> {
+) -> Result<u64, TransferError> {
     let (chunks, result) = read_state(state.clone())?;
     let begin = Payload::Snapshot { message: message.clone(), state: state.clone() };
-    payload::write(writer.out(), &begin).map_err(|error| SendError::State(error.to_string()))?;
+    payload::write(writer.out(), &begin).map_err(|error| TransferError::State(error.to_string()))?;
     send_chunks(peer, writer, chunks, result).await
 }
 
@@ -143,7 +143,7 @@ pub(crate) async fn send_frames(
 type StateReader = (mpsc::Receiver<Vec<u8>>, oneshot::Receiver<Result<(), String>>);
 
 /// Reads the state in a thread of its own. A thread of the runtime would keep the process from ending.
-fn read_state(state: SnapshotBody) -> Result<StateReader, SendError> {
+fn read_state(state: SnapshotBody) -> Result<StateReader, TransferError> {
     let (sender, chunks) = mpsc::channel(CHUNKS_QUEUED_MAX);
     let (done, result) = oneshot::channel();
     let read = move || {
@@ -153,7 +153,7 @@ fn read_state(state: SnapshotBody) -> Result<StateReader, SendError> {
         let _ = done.send(result);
     };
     let thread = thread::Builder::new().name("snapshot-send".to_owned()).spawn(read);
-    thread.map_err(|error| SendError::State(format!("cannot start a thread: {error}")))?;
+    thread.map_err(|error| TransferError::State(format!("cannot start a thread: {error}")))?;
     Ok((chunks, result))
 }
 
@@ -163,17 +163,17 @@ async fn send_chunks(
     writer: &mut FrameWriter,
     mut chunks: mpsc::Receiver<Vec<u8>>,
     result: oneshot::Receiver<Result<(), String>>,
-) -> Result<u64, SendError> {
+) -> Result<u64, TransferError> {
     let mut checksum = BodyChecksum::default();
     while let Some(chunk) = next_chunk(writer, &mut chunks).await? {
         checksum.add(&chunk);
         frame::write_body(writer.out(), Kind::Chunk, &chunk);
-        let bytes = timeout(SEND_CHUNK_TIMEOUT, writer.flush()).await.map_err(|_| SendError::Slow)??;
+        let bytes = timeout(SEND_CHUNK_TIMEOUT, writer.flush()).await.map_err(|_| TransferError::Slow)??;
         peer.update(|connections| connections.sent_bytes += bytes as u64);
     }
     // The thread sends no result if it panicked; the state is not complete then.
     let result = result.await.unwrap_or_else(|_| Err("the thread panicked".to_owned()));
-    result.map_err(SendError::State)?;
+    result.map_err(TransferError::State)?;
     frame::write_body(writer.out(), Kind::End, &checksum.to_bytes());
     writer.flush().await?;
     Ok(checksum.bytes())
@@ -183,7 +183,7 @@ async fn send_chunks(
 async fn next_chunk(
     writer: &mut FrameWriter,
     chunks: &mut mpsc::Receiver<Vec<u8>>,
-) -> Result<Option<Vec<u8>>, SendError> {
+) -> Result<Option<Vec<u8>>, TransferError> {
     let mut keepalive = interval(writer.keepalive);
     keepalive.reset();
     let expiry = sleep(READ_CHUNK_TIMEOUT);
@@ -193,7 +193,7 @@ async fn next_chunk(
             biased;
             chunk = chunks.recv() => return Ok(chunk),
             () = &mut expiry => {
-                return Err(SendError::State(format!("no data within {READ_CHUNK_TIMEOUT:?}")));
+                return Err(TransferError::State(format!("no data within {READ_CHUNK_TIMEOUT:?}")));
             }
             _ = keepalive.tick() => writer.send_keepalive().await?,
         }
@@ -201,11 +201,11 @@ async fn next_chunk(
 }
 
 /// Waits until the peer accepts or rejects the snapshot.
-async fn receive_answer(reader: &mut FrameReader) -> Result<(), SendError> {
+async fn receive_answer(reader: &mut FrameReader) -> Result<(), TransferError> {
     let frame = reader.frame(HELLO_BYTES_MAX).await?;
     match frame.kind {
         Kind::Accepted => Ok(()),
-        Kind::Rejection => Err(SendError::Rejected(Rejection::read(&frame.body))),
+        Kind::Rejection => Err(TransferError::Rejected(Rejection::read(&frame.body))),
         _ => Err(ConnectionError::Closed.into()),
     }
 }

@@ -30,7 +30,8 @@ const ADVERTISED_MAX: usize = 8;
 /// Bytes of one address: the longest DNS name, a colon and a port.
 const ADDRESS_BYTES_MAX: usize = 253 + 6;
 
-/// The values of the last fields, for a hello of an older version.
+/// Zeros that are appended to each received hello. In the shorter hello of an older version, they decode as the defaults of the last three
+/// fields.
 const MISSING_FIELDS: [u8; 3] = [0, 0, 0];
 
 const MAGIC: [u8; 8] = *b"APPLPEER";
