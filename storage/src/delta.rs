@@ -1,7 +1,7 @@
-//! The difference between two values: the new one as pieces of the old one, its base, and of new bytes.
+//! Binary deltas: a new value, described as pieces that are copied from an older value, its *base*, and pieces of new bytes.
 //!
-//! A large value that changes a little is sent and stored as a delta. The base of a delta can be the result of another one, and
-//! [`Rebuild`] reads such a chain without building the values in between.
+//! A large value that changes a little, such as a list of addresses with one more entry, is sent and stored as a delta. The base of a delta
+//! can be the result of another one, and [`Rebuild`] reads such a chain without building the values in between.
 
 use bincode::{Decode, Encode};
 
@@ -34,20 +34,28 @@ impl Delta {
             return None;
         }
         let blocks = Blocks::of(base);
-        let (mut pieces, mut done, mut at) = (Vec::new(), 0, 0);
+        let mut pieces = Vec::new();
+
+        // The pieces cover the value up to `done`. From there, `at` looks for the next block that the base has too.
+        let mut done = 0;
+        let mut at = 0;
         while let Some(block) = value[at..].first_chunk() {
             let Some(from) = blocks.find(block) else {
                 at += 1;
                 continue;
             };
+
+            // Extend the match in both directions.
             let earlier = value[done..at].iter().rev().zip(base[..from].iter().rev());
             let back = earlier.take_while(|(new, old)| new == old).count();
             let (start, from) = (at - back, from - back);
             let length = common_prefix(&value[start..], &base[from..]);
+
             pieces.extend((done < start).then(|| Piece::New(value[done..start].to_vec())));
             pieces.push(Piece::Copy { from: from as u32, length: length as u32 });
             (done, at) = (start + length, start + length);
         }
+
         pieces.extend((done < value.len()).then(|| Piece::New(value[done..].to_vec())));
         Some(Delta(pieces)).filter(|delta| delta.bytes() <= value.len() / 2)
     }
@@ -85,7 +93,8 @@ fn common_prefix(a: &[u8], b: &[u8]) -> usize {
     whole + a[whole..].iter().zip(&b[whole..]).take_while(|(a, b)| a == b).count()
 }
 
-/// The positions of the blocks of a base, by their hash. A collision loses a block, and the next block finds its sequence.
+/// A hash table with the position of each block of a base. A collision loses a block. That does little harm, because the match of the next
+/// block is extended backwards.
 struct Blocks<'a> {
     base: &'a [u8],
     positions: Vec<u32>,
@@ -124,6 +133,7 @@ pub struct Rebuild {
     missing: Vec<Missing>,
 }
 
+/// A part of the value that is not known yet: `length` bytes at `from` in the base belong at `to` in the value.
 #[derive(Clone, Copy, Debug)]
 struct Missing {
     to: usize,
@@ -141,13 +151,15 @@ impl Rebuild {
         rebuild
     }
 
-    /// Continues with the delta of the last base. Returns false if that base is too short.
+    /// Continues with the delta that has produced the last base. Its new bytes are filled in, and its copied pieces stay missing. Returns
+    /// false if that base is too short.
     pub fn through(&mut self, delta: &Delta) -> bool {
         let end_of = |end: &mut usize, piece: &Piece| {
             *end = end.saturating_add(piece.length());
             Some(*end)
         };
         let ends: Vec<usize> = delta.0.iter().scan(0, end_of).collect();
+
         for Missing { mut to, mut from, mut length } in std::mem::take(&mut self.missing) {
             while length > 0 {
                 let number = ends.partition_point(|end| *end <= from);

@@ -1,4 +1,5 @@
-//! Events: how one revision changed one record.
+//! The types that describe changes of the store. An [`Event`] is how one revision changed one record. The other types are the events of a
+//! whole revision, with or without their values.
 //!
 //! The watch cache and all watchers share one copy of each event.
 

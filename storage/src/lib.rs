@@ -42,6 +42,7 @@ mod mvcc;
 mod options;
 mod reader;
 mod record;
+mod released;
 mod revision;
 mod shared;
 mod snapshot_file;

@@ -27,9 +27,10 @@ pub struct StoreOptions {
     pub cluster: Option<ClusterId>,
     /// The size of the current values in memory.
     pub value_cache_bytes: usize,
-    /// Whether the value of a key stays in memory after it was written. Many values that are read only once would replace all others.
+    /// Whether the value of a key stays in memory after it was written. It lets the caller exclude values that are numerous and read only
+    /// once, which would displace all others.
     pub is_cached: fn(&Key) -> bool,
-    /// Whether a key and its value are a record that ends by itself soon. See [`crate::Store::is_short_lived`].
+    /// Whether a key and its value are a record that expires soon, such as a timed ban. See [`crate::Store::is_short_lived`].
     pub is_short_lived: fn(&Key, &[u8]) -> bool,
     /// The number of recent events in memory. A watcher that needs older events reads them from disk.
     pub watch_cache_events: usize,

@@ -1,7 +1,7 @@
 //! The read side of a store. Readers are cheap to clone and can be used on any thread.
 //!
-//! A reader sees the state between two batches. It holds the lock only while it reads the index. Values that are not in
-//! memory are read from sled afterwards, while a pin protects them from being purged.
+//! A reader sees the state between two batches of commands. It holds the lock only while it reads the index, which is in memory. Values
+//! that are not in memory are read from sled afterwards. Meanwhile a *pin* keeps compaction from deleting their rows.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -30,7 +30,8 @@ pub struct Reader {
     pub(crate) shared: Arc<Shared>,
 }
 
-/// Records of one state that are not read yet. They have the order of the disk, so reading them in turn loads each page once.
+/// Records of one state that were found in the index, but whose values are not read yet. They are sorted by their place on the disk, so
+/// reading them in turn loads each page once.
 pub struct Located {
     entries: Vec<(Key, IndexEntry)>,
     db: Arc<Db>,
@@ -95,8 +96,8 @@ impl Reader {
         self.list_again(prefixes, |_| true, |_| None)
     }
 
-    /// The same for the wanted keys, and a caller that has an earlier list. Its records that are still current are not read from disk.
-    /// `is_wanted` runs under the lock of the index, so it must not use the store.
+    /// Lists the wanted keys under several prefixes. `earlier` returns the record of a key from the caller's last list, which saves a read
+    /// from disk if it is still current. `is_wanted` runs under the lock of the index, so it must not use the store.
     pub fn list_again<'a>(
         &self,
         prefixes: &[Key],
@@ -112,6 +113,7 @@ impl Reader {
                 wanted.map(|(key, entry)| (key.clone(), entry.clone())).collect();
             (core.state.revision, entries, core.db.clone(), core.pin())
         };
+
         let read =
             |(key, entry): &(Key, IndexEntry)| match entry.value.is_none().then(|| earlier(key)).flatten() {
                 Some(record) if record.mod_revision == entry.counters.at.revision => Ok(record.clone()),
@@ -130,7 +132,7 @@ impl Reader {
         self.shared.read().index.range(prefix).map(|(key, _)| key.clone()).collect()
     }
 
-    /// The same for the keys that were written after a revision.
+    /// Lists the keys under a prefix that were written after a revision. It reads only the index.
     pub fn keys_after(&self, prefix: &Key, after: Revision) -> Vec<Key> {
         let core = self.shared.read();
         core.index
@@ -165,7 +167,7 @@ impl Reader {
         self.shared.read().index.get(key).is_some()
     }
 
-    /// The same key, in the memory of the index if a record has it. For callers that keep many keys.
+    /// Returns an equal key that shares its memory with the index, if a record has it. This saves memory in callers that keep many keys.
     pub fn shared_key(&self, key: Key) -> Key {
         self.shared.read().index.key_and_entry(&key).map(|(own, _)| own.clone()).unwrap_or(key)
     }
@@ -212,7 +214,7 @@ impl Reader {
         self.shared.read().index.range(prefix).map(|(key, entry)| entry.bytes(key)).sum()
     }
 
-    /// The same for the whole store with its history, without a search.
+    /// The size of all keys and values in the store, with its history. It needs no search of the index.
     pub fn total_bytes(&self) -> u64 {
         let core = self.shared.read();
         core.index.bytes + core.sizes.since(Revision::ZERO)
@@ -282,7 +284,7 @@ impl Reader {
         Ok(Watcher::new(self.shared.clone(), prefix.clone(), after))
     }
 
-    /// The same after the current revision.
+    /// Watches all events under `prefix` after the current revision.
     pub fn watch_from_now(&self, prefix: Key) -> Watcher {
         Watcher::new(self.shared.clone(), prefix, self.revision())
     }

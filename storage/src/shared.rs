@@ -1,4 +1,5 @@
-//! The state that the owner of the store shares with its readers and watchers.
+//! The state that the owner of the store shares with its readers and watchers, and the locks around it. The owner is the raft thread, which
+//! applies batches of commands. It also *purges*: it deletes the rows of compacted history.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 

@@ -1,4 +1,8 @@
-//! The write side of a store. The raft thread owns it; all others use a [`Reader`].
+//! The write side of a store: it applies committed log entries, makes them durable, and restores snapshots. The raft thread owns the
+//! [`Store`], and all others use a [`Reader`].
+//!
+//! An entry of the history is *superseded* when its key is written again or deleted. After a compaction, the store *purges* such entries,
+//! which deletes their rows, a few with each batch.
 //!
 //! After a [`Fatal`], every later call returns the same failure.
 
@@ -41,7 +45,9 @@ const PURGE_PER_BATCH: usize = 4;
 #[derive(Debug)]
 pub struct Store {
     shared: Arc<Shared>,
+    /// The outcomes of recent requests, for retries.
     requests: Requests,
+    /// The earlier entries that the values with deltas need.
     chains: Chains,
     /// The entries that compaction deletes.
     purge_queue: PurgeQueue,
@@ -103,15 +109,18 @@ impl Store {
     fn commit(&mut self, batch: &[(u64, Option<Command>)]) -> Result<Vec<Outcome>, Fatal> {
         let _writing = self.shared.writing();
         let core = self.shared.read();
+
         // Purge in the same commit, because each sled transaction costs two extra writes.
         let limit = PURGE_PER_BATCH + 2 * batch.len();
         let purge = self.purge_queue.take(core.state.compacted, core.pins.purge_limits(), limit);
         let removal = purge_rows(&core.db, &purge)?;
+
         let mut applied_batch =
             Batch::new(&core.db, &core.index, &core.state, &mut self.requests, &mut self.chains);
         let outcomes: Result<Vec<Outcome>, Fatal> =
             batch.iter().map(|(index, command)| applied_batch.apply(*index, command.as_ref())).collect();
         let outcomes = outcomes?;
+
         let mut rows = applied_batch.finish();
         rows.extend(removal);
         let Batch { state, writes, changes, superseded, sizes, .. } = applied_batch;
@@ -170,7 +179,9 @@ impl Store {
 
     /// Whether a command only writes and deletes short-lived records, as [`StoreOptions::is_short_lived`] defines them.
     pub fn is_short_lived(&self, command: &Command) -> bool {
-        let (reader, is_short_lived) = (self.reader(), self.options.is_short_lived);
+        let reader = self.reader();
+        let is_short_lived = self.options.is_short_lived;
+
         let replaces_no_other = |key: &Key| {
             reader.get(key).is_ok_and(|stored| stored.is_none_or(|stored| is_short_lived(key, &stored.value)))
         };
@@ -233,6 +244,8 @@ impl Store {
     fn replace_state(&mut self, stream: impl Read) -> Result<(), SnapshotError> {
         let cluster = self.options.cluster.or(self.cluster());
         let options = StoreOptions { cluster, ..self.options.clone() };
+
+        // The new database keeps the format of the old one, so that an older version can still open it.
         let format = identity::read_format(&self.shared.read().db)?.unwrap_or(identity::DATABASE_FORMAT);
         self.shared.read().db.end_rewrite();
         let (db, loaded) = build(&self.directory, stream, &options, self.applied_index(), format)?;
@@ -280,7 +293,9 @@ mod tests {
 
     #[test]
     fn only_a_database_that_older_versions_refuse_is_compressed() {
-        for (format, is_compressed) in [(identity::FIRST_FORMAT, false), (identity::DATABASE_FORMAT, true)] {
+        for (format, is_compressed) in
+            [(crate::released::OLDEST_FORMAT, false), (identity::DATABASE_FORMAT, true)]
+        {
             let folder = tempfile::tempdir().unwrap();
             let open = || {
                 Store::open(folder.path(), StoreOptions { ballast_bytes: 0, ..StoreOptions::default() })

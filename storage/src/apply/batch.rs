@@ -65,7 +65,7 @@ pub(crate) struct Batch<'a> {
     rows: Vec<Row>,
 }
 
-/// The changes of a transaction, before they become a revision.
+/// The changes of one transaction, before they become a revision.
 struct Draft {
     revision: Revision,
     events: Vec<Arc<Event>>,
@@ -114,6 +114,7 @@ impl<'a> Batch<'a> {
         let Some(command) = command else {
             return Ok(Outcome::Succeeded { revision: self.state.revision, replies: Vec::new() });
         };
+
         if let Some(outcome) = self.requests.stored_outcome(self.db, command)? {
             return Ok(outcome);
         }
@@ -194,12 +195,14 @@ impl<'a> Batch<'a> {
             }
             encoded.extend_from_slice(&part.record.value);
         }
+
         let decoded = Command::decode_within::<UPLOAD_ENCODED_BYTES_MAX>(&encoded);
         drop(encoded);
         let Ok(Command::Write { compare, then, otherwise, .. }) = decoded else {
             // The outcome is replicated state, so it must not contain the error text of a library.
             return Ok(Outcome::Refused { reason: "the upload is not a write".to_owned() });
         };
+
         let write = Command::Write { author: author.clone(), compare, then, otherwise };
         match write.check_upload() {
             Ok(()) => self.execute(index, &write),
@@ -299,6 +302,7 @@ impl<'a> Batch<'a> {
         if events.is_empty() {
             return;
         }
+
         let entries: Vec<Entry<'_>> =
             events.iter().zip(&storage).map(|(event, how)| entry(event, how)).collect();
         let head = RevisionHead { author: author.clone(), index, entries: entries.len() as u32 };
@@ -306,11 +310,13 @@ impl<'a> Batch<'a> {
         self.rows.extend(rows);
         self.state.history_hash = history_hash;
         self.state.revision = revision;
+
         let mut bytes = head.bytes();
         for (sub, (event, entry)) in (0..).zip(events.iter().zip(&entries)) {
             bytes += entry.overhead_bytes() + self.supersede(event, entry, sub);
         }
         self.sizes.push((revision, saturated(bytes)));
+
         for (key, after) in writes {
             if let Some(before) = self.counters(&key) {
                 self.state.records.remove(&key, &before);
@@ -323,12 +329,15 @@ impl<'a> Batch<'a> {
         self.changes.push(Arc::new(Change { revision, history_hash, events }));
     }
 
-    /// Notes the entries that a new one supersedes. Returns the size of the whole value among them.
+    /// Notes the entries that are no longer current after this one, so that compaction can delete them. Returns the size of the value that
+    /// has become history. A delta supersedes nothing, because it still needs its base.
     fn supersede(&mut self, event: &Event, entry: &Entry<'_>, sub: u32) -> usize {
         let Event { revision, key, before, .. } = event;
         let Some((replaced, record)) = entry.before.zip(before.as_ref()) else { return 0 };
         if let Mutation::Delta { .. } = entry.mutation {
             self.chains.extend(key, replaced);
+
+            // An older version cannot read a delta, and must refuse the database from here on.
             self.rows.push(identity::format_row(identity::DATABASE_FORMAT));
             return 0;
         }
@@ -392,7 +401,8 @@ impl Draft {
         Draft { revision, events: Vec::new(), storage: Vec::new(), writes: BTreeMap::new() }
     }
 
-    /// Writes a value. `delta` makes it from the value of `before`.
+    /// Writes a value. `delta`, if there is one, makes it from the value of `before`. It is stored in place of the value, unless the chain
+    /// of deltas would become too long.
     fn put(&mut self, key: &Key, value: &[u8], before: Option<Current>, delta: Option<&Delta>) -> Reply {
         let (create_revision, version) = match &before {
             Some(Current { record, .. }) if *record.value == *value => {
@@ -401,6 +411,7 @@ impl Draft {
             Some(Current { record, .. }) => (record.create_revision, record.version + 1),
             None => (self.revision, 1),
         };
+
         let chained = before.as_ref().zip(delta).map(|(before, delta)| {
             let delta = codec::encode(Kind::Delta, delta);
             (before.footprint.with_delta(value.len(), delta.len()), Some(delta))
@@ -408,6 +419,7 @@ impl Draft {
         let (footprint, delta) = chained
             .filter(|(footprint, _)| !footprint.is_chain_too_long())
             .unwrap_or((Footprint::whole(value.len()), None));
+
         let (key, value, mod_revision) = (key.clone(), value.into(), self.revision);
         let record = Record { key, value, create_revision, mod_revision, version };
         let after = Current { record: record.clone(), at: self.next_location(), footprint };
@@ -449,7 +461,8 @@ fn entry<'a>(event: &'a Event, Storage { before, delta }: &'a Storage) -> Entry<
     Entry { key: event.key.as_bytes(), mutation, before: *before }
 }
 
-/// A large value would push many other outcomes out of the store. [`Reader::version`](crate::Reader::version) reads it.
+/// Removes a large value from a reply, because it would push many other outcomes out of the store. The proposer reads the value with
+/// [`Reader::version`](crate::Reader::version).
 fn without_large_value(mut reply: Reply) -> Reply {
     if let Some(record) = reply.record_mut().filter(|record| record.value.len() >= LARGE_VALUE_BYTES) {
         record.value = [].into();

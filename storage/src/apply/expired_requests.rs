@@ -1,11 +1,11 @@
-//! The ids of requests whose outcome is no longer stored.
+//! Remembers the ids of requests whose outcome is no longer stored, so that even a late retry is not applied twice.
 //!
-//! An outcome takes kilobytes, but an id only eight bytes, so 30 times more ids are stored than outcomes. A retry of such a
-//! request is not applied again. Its client receives the answer that the outcome is unknown, and has to read the records.
+//! An outcome takes kilobytes, but an id only eight bytes, so 30 times more ids are stored than outcomes. The client of such a retry
+//! receives the answer that the outcome is unknown, and has to read the records.
 //!
-//! The ids are part of the replicated state: every member adds and removes the same ids at the same log entry. An id is added
-//! when its outcome is dropped (see [`crate::apply::requests`]). The ids of a dropped pack of outcomes are written into one
-//! row, which never changes.
+//! The ids are part of the replicated state: every member adds and removes the same ids at the same log entry. An id is added when its
+//! outcome is dropped (see [`crate::apply::requests`]). Outcomes are stored in *packs*, which are blobs with several of them. When a pack
+//! of outcomes is deleted, its ids are written as a pack of their own, which never changes.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -51,6 +51,7 @@ pub(crate) struct ExpiredRequests {
     unsaved: usize,
 }
 
+/// A stored pack of ids.
 #[derive(Clone, Copy, Debug)]
 struct Pack {
     first: u64,
@@ -72,8 +73,8 @@ impl ExpiredRequests {
         self.push(short_id(request))
     }
 
-    /// Returns the rows for the oldest `count` ids that have none yet. Their pack of outcomes, which begins at log entry
-    /// `first`, is deleted.
+    /// Returns the rows that store the oldest `count` unsaved ids as a pack. The caller is deleting their pack of outcomes, which begins at
+    /// log entry `first`.
     pub(crate) fn save(&mut self, first: u64, count: usize) -> Vec<Row> {
         let count = count.min(self.unsaved);
         if count == 0 {
@@ -94,12 +95,13 @@ impl ExpiredRequests {
         }
         self.packs.push_back(Pack { first: pack.first, ids: pack.ids.len(), bytes });
         for id in pack.ids {
-            // The batch that removed the last id of a pack has deleted its rows.
+            // The result is ignored, because the batch that removed the last id of a pack has already deleted its rows.
             self.push(id);
         }
         Ok(())
     }
 
+    /// Adds an id, and drops the oldest beyond the limit. Returns the rows that delete the packs without remaining ids.
     fn push(&mut self, id: u64) -> Vec<Row> {
         let mut rows = Vec::new();
         // Remove before adding, or the queue would double its capacity.
@@ -117,6 +119,7 @@ impl ExpiredRequests {
                 self.packs.pop_front();
             }
         }
+
         self.queue.push_back(id);
         if let Some(lookup) = &mut self.lookup {
             lookup.insert(id);

@@ -1,11 +1,11 @@
 //! The outcomes of recent requests. A retry gets the outcome of the first attempt, and is not applied again.
 //!
-//! The outcomes are part of the replicated state: every member drops the same outcome at the same log entry. The id of the
-//! request is kept much longer (see [`crate::apply::expired_requests`]).
+//! The outcomes are part of the replicated state: every member drops the same outcome at the same log entry. The id of the request is kept
+//! much longer (see [`crate::apply::expired_requests`]).
 //!
-//! Outcomes are stored in packs. The values of puts are left out, because the retry contains them. Small batches extend the
-//! newest pack until it has a few kilobytes. Each of them writes the row of that pack again, but the write buffer passes only
-//! the last version to sled.
+//! Outcomes are stored in *packs*, which are blobs with several of them. The values of puts are left out, because the retry contains them.
+//! The newest pack is *open*: small batches extend it until it has a few kilobytes, and then it is *closed*. Each of these batches writes
+//! the row of the pack again, but the write buffer passes only the last version to sled.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -54,7 +54,7 @@ pub(crate) struct StoredOutcome {
 pub(crate) struct Requests {
     /// The log entry of each request that has a stored outcome.
     by_id: BTreeMap<RequestId, u64>,
-    /// The same requests, oldest first, with the size of their outcomes.
+    /// The same requests, oldest first: the log entry, the id, and the size of the outcome.
     queue: VecDeque<(u64, RequestId, usize)>,
     /// The size of all outcomes.
     bytes: usize,
@@ -73,8 +73,10 @@ pub(crate) struct Requests {
     open_bytes: usize,
 }
 
+/// A stored pack of outcomes.
 #[derive(Clone, Copy, Debug)]
 struct Pack {
+    /// The log entry of its last outcome.
     last: u64,
     requests: usize,
     /// The length of the encoded pack.
@@ -104,6 +106,7 @@ impl Requests {
         self.push(index, request, bytes);
         self.recent.push(stored);
         self.open_bytes += bytes;
+
         let mut rows = self.evict();
         if self.open_bytes >= PACK_BYTES {
             rows.extend(self.write_open_pack());
@@ -154,7 +157,7 @@ impl Requests {
         for stored in &pack {
             let bytes = codec::encode(Kind::Requests, stored).len();
             self.push(stored.index, stored.request, bytes);
-            // The batch that dropped the last outcome of a pack has deleted its rows.
+            // The result is ignored, because the batch that dropped the last outcome of a pack has already deleted its rows.
             self.evict();
         }
         Ok(())
@@ -178,6 +181,7 @@ impl Requests {
             self.bytes -= bytes;
             rows.extend(self.expired.add(request));
         }
+
         let oldest = self.queue.front().map_or(u64::MAX, |(index, ..)| *index);
         while let Some(pack) = self.packs.first_entry().filter(|pack| pack.get().last < oldest) {
             let (first, pack) = pack.remove_entry();
@@ -225,8 +229,8 @@ impl StoredOutcome {
     }
 }
 
-/// An empty transaction asks for the outcome of the request with its id. The outcome has no values of puts. If the request was
-/// never applied, it never will be, because the id is used from now on.
+/// Whether the command is an empty transaction, which asks for the outcome of the request with its id. That outcome has no values of puts.
+/// If the request was never applied, it never will be, because the id counts as used from now on.
 fn is_query(command: &Command) -> bool {
     match command {
         Command::Txn { compare, then, otherwise, .. } => {

@@ -1,4 +1,5 @@
-//! Pins: protect rows that readers and snapshots still use from being purged.
+//! Pins protect the rows that readers and snapshots still use. After a compaction, the store *purges* the entries of the history that are
+//! *superseded*, because their key was written again or deleted. Without a pin, it could delete a row that a reader is about to read.
 //!
 //! A pin never stops the purge, it only limits what the purge may delete.
 //!

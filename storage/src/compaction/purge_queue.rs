@@ -1,7 +1,10 @@
-//! The queue of entries that compaction deletes, in a safe order.
+//! The queue of history entries that are deleted after a compaction, in a safe order.
 //!
-//! A deletion entry must not be purged before the entry that it deleted. After a crash in between, the index would be rebuilt
-//! from the remaining rows, and the deleted record would exist again.
+//! An entry is the change of one key in one revision. It is *superseded* when the key is written again or deleted, and can be *purged* once
+//! that later revision is compacted. A snapshot that is being written *pins* the entries that it needs, so these wait.
+//!
+//! The entry of a deletion must not be purged before the entry that it deleted. After a crash in between, the index would be rebuilt from
+//! the remaining rows, and the deleted record would exist again.
 
 use std::collections::VecDeque;
 
@@ -43,7 +46,9 @@ impl PurgeQueue {
                 self.queue.push_front(last);
             }
         }
-        let (mut taken, mut bytes) = (Vec::new(), 0);
+
+        let mut taken = Vec::new();
+        let mut bytes = 0;
         for _ in 0..limit {
             if bytes >= TAKEN_BYTES_MAX || !self.is_due(compacted, limits) {
                 break;

@@ -16,19 +16,24 @@ pub(crate) fn compact_to<E>(
     now_ms: u64,
     time_of: impl Fn(Revision) -> Result<u64, E>,
 ) -> Result<Option<Revision>, E> {
+    // The result is at most `by_count`, so that enough revisions stay, and at least `by_maximum`, so that not too many do.
     let by_count = (newest.0 + 1).saturating_sub(bounds.revisions);
     let by_maximum = (newest.0 + 1).saturating_sub(bounds.revisions_max);
+
     // A compaction costs every member some work, so it must remove at least a tenth of what is kept.
     let min_target = first.0 + bounds.revisions.min(bounds.revisions_max) / 10 + 1;
     if by_count.max(by_maximum) < min_target {
         return Ok(None);
     }
+
+    // Between these, a binary search finds the first revision that is young enough.
     let oldest_time = now_ms.saturating_sub(u64::try_from(bounds.age.as_millis()).unwrap_or(u64::MAX));
     let (mut low, mut high) = (first.0, by_count);
     while low < high {
         let middle = low + (high - low) / 2;
         if time_of(Revision(middle))? < oldest_time { low = middle + 1 } else { high = middle }
     }
+
     let keep_from = low.max(by_maximum);
     Ok((keep_from >= min_target).then_some(Revision(keep_from)))
 }

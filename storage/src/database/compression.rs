@@ -1,4 +1,4 @@
-//! Compresses the rows of the history on their way into sled. All other code, and each snapshot, has them uncompressed.
+//! Compresses the rows of the history with LZ4 on their way into sled. All other code, and each snapshot, has them uncompressed.
 
 use lz4_flex::block::{compress_with_dict, decompress_into_with_dict};
 use sled::IVec;
@@ -9,7 +9,8 @@ use crate::database::layout::Tree;
 /// The first byte of a compressed row. Other rows begin with their format.
 const COMPRESSED: u8 = 0x80;
 
-/// Text that most rows have. One row is too short to repeat it. Stored rows refer to these bytes, so they must never change.
+/// The dictionary for LZ4: text that most rows have. A single row is too short to compress well without it. Stored rows refer to these
+/// bytes, so they must never change.
 const DICTIONARY: &[u8] = concat!(
     r#"/appliance/v1/archive/ /calico/resources/v3/projectcalico.org/globalnetworkpolicies/ globalnetworksets/ "#,
     r#"hostendpoints/ workloadendpoints/ {"kind":"GlobalNetworkPolicy","apiVersion":"projectcalico.org/v3","#,
@@ -23,7 +24,7 @@ const DICTIONARY: &[u8] = concat!(
 )
 .as_bytes();
 
-/// The shorter form of a row.
+/// The compressed row, or the row itself if that is shorter or is not part of the history.
 pub(super) fn compress(tree: Tree, row: &IVec) -> IVec {
     if tree != Tree::Rev || row.len() > ROW_BYTES_MAX {
         return row.clone();
@@ -32,7 +33,7 @@ pub(super) fn compress(tree: Tree, row: &IVec) -> IVec {
     if compressed.len() < row.len() { compressed.into() } else { row.clone() }
 }
 
-/// A damaged row stays as it is, and then fails the check of its format.
+/// The original row. A damaged row is returned as it is, and then fails the check of its format.
 pub(super) fn decompress(tree: Tree, stored: IVec) -> IVec {
     let (Tree::Rev, [COMPRESSED, block @ ..]) = (tree, &*stored) else { return stored };
     let mut row = [0; ROW_BYTES_MAX];

@@ -1,4 +1,5 @@
-//! The rows that tell which format and which cluster a database belongs to.
+//! The rows that tell which format a database has, and to which cluster it belongs. A start reads them first, and refuses a database of a
+//! newer version or of another cluster.
 
 use crate::{
     database::{
@@ -16,11 +17,8 @@ const FORMAT_KEY: &[u8] = b"format";
 /// Key of the cluster id in `meta`.
 const CLUSTER_KEY: &[u8] = b"cluster";
 
-/// The format of a database that an older version has created. It stays, so that a host can return to that version during an upgrade.
-pub(crate) const FIRST_FORMAT: u32 = 1;
-
-/// The format of a new database, and of an older one after its first delta. It may have deltas and compressed rows. Older versions
-/// refuse to open it, and do not take it for damaged. Format 2 has only deltas.
+/// The format of a new database. It may have deltas and compressed rows. Older versions refuse to open it, and do not take it for damaged.
+/// [`crate::released`] describes the earlier formats.
 pub(crate) const DATABASE_FORMAT: u32 = 3;
 
 /// The row of the format.

@@ -1,10 +1,10 @@
 //! The sled database and the files around it.
 //!
-//! [`db`], [`rewrite`] and [`sled_guard`] are the only modules that call sled.
-//! Committed rows wait in a [`write_buffer`], and the thread of
-//! [`writer`] moves them to sled, through [`compression`]. [`chunk`] splits blobs into rows of a size that sled stores durably, and [`layout`] names
-//! the trees and keys. [`identity`] stores the format and the cluster of a database. [`directory`] manages the files
-//! of a store, and [`durable_file`] writes files that survive a power failure.
+//! - [`db`] is the interface for reads and commits. It, [`rewrite`] and [`sled_guard`] are the only modules that call sled.
+//! - Committed rows wait in a [`write_buffer`], and the thread of [`writer`] moves them to sled, through [`compression`].
+//! - [`chunk`] splits blobs into rows of a size that sled stores durably, and [`layout`] names the trees and keys.
+//! - [`identity`] stores the format and the cluster of a database.
+//! - [`directory`] manages the files of a store, and [`durable_file`] writes files that survive a power failure.
 
 pub(crate) mod chunk;
 mod compression;

@@ -1,4 +1,4 @@
-//! Copies all rows into a new sled database, which then takes the place of the old one.
+//! Shrinks the file of sled: copies all rows into a new database, which then takes the place of the old one.
 //!
 //! sled never frees some segments of its file, so the file grows with each write although the data does not
 //! (`docs/design/store.md`). The [writer](super::writer) makes the copy, so no row changes in sled meanwhile. New commits wait in
@@ -20,11 +20,11 @@ use crate::{
     error::Fatal,
 };
 
-/// A file is worth a rewrite if it has this size, and in addition [`BYTES_PER_DATA_BYTE`] for the data. A new one has about half.
+/// A file is rewritten if it is larger than this, plus [`BYTES_PER_DATA_BYTE`] for each byte of data. A new file has about half that size.
 const BASE_BYTES: u64 = 32 * 1024 * 1024;
 const BYTES_PER_DATA_BYTE: u64 = 4;
 
-/// The rows between two questions whether to go on.
+/// The rows that are copied between two calls of `may_continue`.
 const ROWS_PER_STEP: usize = 128;
 
 /// The size from which the file for this much data is rewritten.
@@ -32,8 +32,8 @@ pub(super) fn threshold(data_bytes: u64) -> u64 {
     BASE_BYTES + BYTES_PER_DATA_BYTE * data_bytes
 }
 
-/// Returns false if it has changed nothing, because `may_continue` has ended it, or the disk has too little space. After an error,
-/// the old database is still in use, unless it has failed.
+/// Rewrites the database. Returns false if it has changed nothing, because `may_continue` has ended it, or the disk has too little space.
+/// After an error, the old database is still in use, unless it has failed.
 pub(super) fn run(old: &SledGuard, may_continue: &dyn Fn() -> bool) -> Result<bool, Fatal> {
     let space = statvfs(old.path()).map_err(|error| Fatal::io("measure", old.path(), &error.into()))?;
     // The log must not find the disk full.
@@ -99,7 +99,7 @@ fn copy_tree(
     Ok(false)
 }
 
-/// Older versions ignore this directory.
+/// The directory in which the copy is built. Older versions ignore it.
 fn copy_path(database: &Path) -> PathBuf {
     database.with_file_name("rewrite")
 }

@@ -13,7 +13,7 @@ use std::{
 
 use crate::database::{layout::Row, rewrite, sled_guard::SledGuard, write_buffer::WriteBuffer};
 
-/// After a rewrite that has changed nothing, this many requests are ignored. The store makes one each second.
+/// After a rewrite was given up, this many requests for another are ignored. The store makes one request each second.
 const IGNORED_REQUESTS: u32 = 3;
 
 /// The handle of the thread. Dropping it stops the thread; rows that are still in the buffer then do not reach sled.
@@ -30,10 +30,11 @@ struct Shared {
     changed: Condvar,
 }
 
-/// Batches are counted in the order in which they were added.
+/// The buffer, and the progress of the thread. Batches are numbered in the order in which they were added.
 #[derive(Debug, Default)]
 struct State {
     buffer: WriteBuffer,
+    /// The last batch that was added to the buffer.
     added: u64,
     /// The last batch that is in sled.
     written: u64,
@@ -133,8 +134,10 @@ impl Shared {
                 self.rewrite(sled);
                 continue;
             }
+
             let (rows, last) = (state.buffer.begin_flush(), state.added);
             drop(state);
+
             let succeeded = sled.write(&rows).is_ok();
             let mut state = self.lock();
             if succeeded {

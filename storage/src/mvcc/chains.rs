@@ -1,7 +1,9 @@
-//! Delta chains: the entries that a record needs besides its newest one.
+//! Keeps track of delta chains. A large value that changes a little is stored as a delta from its previous value. Reading it then needs a
+//! *chain* of entries in the history: the last whole value, and all deltas after it.
 //!
-//! A chain is a whole value and the deltas after it. Its entries are superseded together, when the key is deleted or gets a whole
-//! value again. So each retained revision can be read, and the purge needs no knowledge of deltas.
+//! Normally an entry is *superseded* by the next write of its key, and compaction can then delete it. The entries of a chain are superseded
+//! together, when the key is deleted or gets a whole value again. So each retained revision can be read, and compaction needs no knowledge
+//! of deltas.
 
 use std::{collections::BTreeMap, iter};
 
@@ -34,6 +36,8 @@ impl Chains {
         value_bytes: u32,
     ) -> impl Iterator<Item = Superseded> + use<> {
         let earlier = self.0.remove(key).unwrap_or_default();
+
+        // The size of the value counts once, for the first entry.
         let sizes = iter::once(value_bytes).chain(iter::repeat(0));
         earlier.into_iter().chain([last]).zip(sizes).map(move |(entry, bytes)| Superseded {
             by,
@@ -61,7 +65,7 @@ impl Footprint {
         Footprint { value_bytes: saturated(value_bytes), chain_cost: 0 }
     }
 
-    /// The footprint after one more delta.
+    /// The footprint after one more delta. Each delta costs at least a share of the value, so that a chain ends after about [`DELTAS_MAX`].
     pub(crate) fn with_delta(self, value_bytes: usize, delta_bytes: usize) -> Footprint {
         let cost = (delta_bytes + DELTA_OVERHEAD_BYTES).max(value_bytes / DELTAS_MAX);
         Footprint {

@@ -1,4 +1,5 @@
-//! What the verification of a history remembers about each current record.
+//! The table of current records that is built while a history is verified. The verification replays all entries, and looks up the record
+//! that each one replaces. There are two implementations.
 //!
 //! A start needs the whole [`Index`] afterwards. The check of an export runs beside the index of the open store and needs no
 //! keys afterwards, so it uses [`Digests`], which take about a third of the memory.

@@ -1,8 +1,12 @@
 //! The entries of the history, and how they are encoded.
 //!
-//! A revision has one entry for each key that it changed. The rows of an entry have the key (revision, sub, part), as in
-//! etcd. The blob of sub 0 holds the head of the revision, its history hash and the first entry; the blob of sub n holds
-//! entry n. So a put writes one row, and each entry can be read and purged separately. Entries never change.
+//! A revision has one *entry* for each key that it changed, and a *head* with its author. As in etcd, `sub` is the number of an entry
+//! within its revision. Each entry is one blob, which is stored in one or more rows with the key (revision, sub, part):
+//!
+//! - The blob of sub 0 holds the head of the revision, its history hash and the first entry.
+//! - The blob of sub n holds entry n.
+//!
+//! So a put writes one row, and each entry can be read and deleted separately. Entries never change.
 
 use std::fmt;
 
@@ -105,8 +109,8 @@ impl fmt::Display for Location {
 }
 
 impl Superseded {
-    /// A deletion supersedes itself. So does a put that its own transaction overwrote; keeping that one as long as a
-    /// deletion does no harm.
+    /// Whether the entry may be that of a deletion, which is superseded by its own revision. So is a put that its own transaction
+    /// overwrote, but keeping that one as long as a deletion does no harm.
     pub(crate) fn may_be_deletion(&self) -> bool {
         self.entry.revision == self.by
     }

@@ -1,4 +1,8 @@
 //! Reads the history from the database, and deletes entries from it.
+//!
+//! An *entry* is the change of one key in one revision: a whole value, a delta from the previous value, or a deletion. The first entry of a
+//! revision shares its row with the *head*, which has the author and the history hash (see [`super::entry`]). Compaction *purges* old
+//! entries, so a read can find that an entry is gone.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -55,7 +59,7 @@ pub(crate) struct Put {
 }
 
 impl Put {
-    /// `None` for a deletion.
+    /// Decodes the record that an entry wrote. `None` for a deletion.
     pub(crate) fn of(entry: Entry<'_>, revision: Revision) -> Result<Option<Put>, String> {
         let (create_revision, version, value, delta) = match entry.mutation {
             Mutation::Delete => return Ok(None),
@@ -85,6 +89,8 @@ impl Put {
 fn find_record(db: &Db, at: Location) -> Result<Option<Record>, Fatal> {
     let Some(Put { record, delta }) = Put::find(db, at)? else { return Ok(None) };
     let Some((delta, mut base)) = delta else { return Ok(Some(record)) };
+
+    // Follow the chain of deltas back to a whole value.
     let mut rebuild = Rebuild::new(&delta);
     let value = loop {
         match Put::find(db, base)? {
@@ -195,6 +201,7 @@ pub(crate) fn purge_rows(db: &Db, entries: &[Location]) -> Result<Vec<Row>, Fata
     Ok(rows)
 }
 
+/// The rows that delete the entries `subs` of one revision.
 fn purge_revision_rows(
     db: &Db,
     revision: Revision,
@@ -208,12 +215,13 @@ fn purge_revision_rows(
             rows.extend(chunk::delete_rows(Tree::Rev, &prefix, blob.len()));
         }
     }
+
     let head = Location { revision, sub: 0 }.prefix();
-    let last = remaining_entries(db, revision, first)?.is_subset(subs);
-    if last || subs.contains(&0) {
+    let deletes_all = remaining_entries(db, revision, first)?.is_subset(subs);
+    if deletes_all || subs.contains(&0) {
         rows.extend(chunk::delete_rows(Tree::Rev, &head, first.length));
     }
-    if !last && subs.contains(&0) {
+    if !deletes_all && subs.contains(&0) {
         // The other entries of the revision keep its author.
         rows.extend(chunk::put_rows(Tree::Rev, &head, &first.without_entry()));
     }

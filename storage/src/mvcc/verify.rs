@@ -108,6 +108,7 @@ impl<'a> RangeCheck<'a> {
         let with_revision = |text: String| format!("revision {}: {text}", at.revision);
         let first = FirstEntryView::split(blob).map_err(with_revision)?;
         let head = RevisionHead::decode(first.head).map_err(with_revision)?;
+
         let retained = at.revision >= self.state.first_retained();
         let expected = retained.then(|| {
             let mut hasher = self.position.history_hash.hasher(at.revision);
@@ -133,6 +134,7 @@ impl<'a> RangeCheck<'a> {
         if let Some(expected) = &mut open.expected {
             expected.hasher.update(bytes);
         }
+
         let key = Key::from(entry.key);
         let written = |create_revision, version, value_bytes, delta_bytes| {
             let counters = Counters { create_revision, at, version };
@@ -147,6 +149,7 @@ impl<'a> RangeCheck<'a> {
                 written(create_revision, version, value_bytes, Some(saturated(delta.len())))
             }
         };
+
         let overhead_bytes = saturated(head_bytes + entry.overhead_bytes());
         self.entries.push(CheckedEntry { at, key, written, before: entry.before, overhead_bytes });
         Ok(())
@@ -199,6 +202,7 @@ pub(crate) struct CheckedHistory<I = Index> {
     pub(crate) superseded: VecDeque<Superseded>,
     pub(crate) chains: Chains,
     pub(crate) sizes: HistorySizes,
+    /// Whether any entry is a delta, which a database of an older format must not have.
     pub(crate) has_deltas: bool,
 }
 
@@ -236,6 +240,8 @@ impl<'a, I: CurrentRecords> HistoryCheck<'a, I> {
         let replaced = index.find(&key);
         let is_delta = written.as_ref().is_some_and(|written| written.delta_bytes.is_some());
         *has_deltas |= is_delta;
+
+        // The entry must name the current record of its key as the one that it replaced.
         let follows = replaced.map(|(counters, _)| counters.at) == before;
         let is_broken = self.broken_chains.remove(&key) || !follows;
         // In the compacted part, the replaced record may be purged.
@@ -245,6 +251,7 @@ impl<'a, I: CurrentRecords> HistoryCheck<'a, I> {
         if is_delta && (is_broken || replaced.is_none()) {
             self.broken_chains.insert(key.clone());
         }
+
         sizes.add(at.revision, overhead_bytes);
         if let Some((counters, footprint)) = replaced {
             self.records.remove(&key, &counters);
@@ -255,6 +262,7 @@ impl<'a, I: CurrentRecords> HistoryCheck<'a, I> {
                 sizes.add(at.revision, footprint.value_bytes);
             }
         }
+
         let Some(Written { counters, hash, value_bytes, delta_bytes }) = written else {
             index.delete(&key);
             superseded.push_back(Superseded { by: at.revision, entry: at, bytes: 0 });

@@ -1,4 +1,5 @@
-//! Reads the current records of a snapshot file without a store. The file is read only once, so it may be a pipe.
+//! Reads the current records of a snapshot file without a store. A snapshot has the history of the store, so its entries are replayed in
+//! order. The file is read only once, so it may be a pipe.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -21,6 +21,7 @@ use crate::{
     error::SnapshotError,
     mvcc::state::State,
     options::ClusterId,
+    released,
 };
 
 const MAGIC: &[u8; 8] = b"applsnap";
@@ -29,8 +30,7 @@ const HASH_BYTES: usize = 32;
 /// Maximum size of a frame. Rows are smaller than 6 KiB.
 const FRAME_BYTES_MAX: usize = 64 * 1024;
 
-/// A head without checksum. Older versions wrote it.
-const FRAME_OLD_HEAD: u8 = 1;
+// The kinds of frames. Kind 1 is `released::FRAME_HEAD_WITHOUT_CHECKSUM`.
 const FRAME_ROW: u8 = 2;
 const FRAME_END: u8 = 3;
 const FRAME_HEAD: u8 = 4;
@@ -125,7 +125,7 @@ impl<R: Read> FrameReader<R> {
         let (kind, payload) = frames.frame()?;
         let head = match kind {
             FRAME_HEAD => verify_checksum(&payload)?,
-            FRAME_OLD_HEAD => &payload,
+            released::FRAME_HEAD_WITHOUT_CHECKSUM => &payload,
             other => {
                 return Err(SnapshotError::Damaged(format!(
                     "its first frame has kind {other}, and is no head"
@@ -230,7 +230,9 @@ mod tests {
         let mut bytes = Vec::new();
         let mut older = FrameWriter { out: &mut bytes, hasher: Context::new(&SHA256), rows: 0, bytes: 0 };
         older.write(MAGIC).unwrap();
-        older.frame(FRAME_OLD_HEAD, &codec::encode(Kind::SnapshotHead, &head())).unwrap();
+        older
+            .frame(released::FRAME_HEAD_WITHOUT_CHECKSUM, &codec::encode(Kind::SnapshotHead, &head()))
+            .unwrap();
         older.end().unwrap();
 
         assert_eq!(read(&bytes).unwrap().state, head().state);

@@ -102,14 +102,17 @@ pub(crate) fn read_and_verify<I: CurrentRecords>(
     let (mut frames, head) = FrameReader::new(open(file)?)?;
     let mut range = RangeCheck::new(&head.state, Position::first(&head.state));
     let mut history = HistoryCheck::new(&head.state, index);
-    let (mut rev, mut sm, mut requests) = (BlobReader::default(), BlobReader::default(), Requests::default());
+    let mut history_blobs = BlobReader::default();
+    let mut request_blobs = BlobReader::default();
+    let mut requests = Requests::default();
+
     while let Frame::Row { tree, key, value } = frames.next()? {
         let checked = match tree {
-            Tree::Sm => sm.push(&key, &value).and_then(|blob| match blob {
+            Tree::Sm => request_blobs.push(&key, &value).and_then(|blob| match blob {
                 Some((_, blob)) => requests.load(&blob),
                 None => Ok(()),
             }),
-            _ => rev.push(&key, &value).and_then(|blob| match blob {
+            _ => history_blobs.push(&key, &value).and_then(|blob| match blob {
                 Some((key, blob)) => {
                     range.add_blob(&key, &blob)?;
                     visit(&key, &blob)?;
@@ -120,7 +123,8 @@ pub(crate) fn read_and_verify<I: CurrentRecords>(
         };
         checked.map_err(SnapshotError::Damaged)?;
     }
-    let verified = rev.finish().and_then(|()| sm.finish()).and_then(|()| {
+
+    let verified = history_blobs.finish().and_then(|()| request_blobs.finish()).and_then(|()| {
         history.add_range(range.finish()?)?;
         history.finish()
     });
@@ -130,7 +134,7 @@ pub(crate) fn read_and_verify<I: CurrentRecords>(
     Ok(CheckedSnapshot { head, bytes, history })
 }
 
-/// Exports are compressed with gzip, and so are the backups of many operators.
+/// Opens a snapshot file, and decompresses it if necessary. Exports are compressed with gzip, and so are the backups of many operators.
 pub(crate) fn open(file: &Path) -> Result<Box<dyn Read>, SnapshotError> {
     let failed = |error| read_error(file, error);
     let mut stream = BufReader::with_capacity(READ_BYTES, File::open(file).map_err(failed)?);

@@ -32,6 +32,7 @@ use crate::{
         verify::{CheckedHistory, CheckedRange, HistoryCheck, Position, RangeCheck},
     },
     options::ClusterId,
+    released,
     startup::ranges::{self, RANGES_MAX, RevisionRange},
 };
 
@@ -71,14 +72,14 @@ pub(crate) fn load(
         None => State::empty(),
     };
     let history = verify_history(db, &state, cache_bytes)?;
-    // A snapshot has brought the deltas.
-    if history.has_deltas && identity::read_format(db)? != Some(identity::DATABASE_FORMAT) {
-        db.commit(&[identity::format_row(identity::DATABASE_FORMAT)])?;
-        db.sync()?;
+
+    if history.has_deltas {
+        released::upgrade_format(db)?;
     }
     if identity::read_format(db)? == Some(identity::DATABASE_FORMAT) {
         db.start_compression();
     }
+
     let mut requests = Requests::default();
     db.scan_blobs::<Fatal>(Tree::Sm, REQUESTS_KEY, |blob| Ok(requests.load(blob)?))?;
     Ok(Loaded { cluster, state, history, requests })
@@ -90,6 +91,7 @@ fn verify_history(db: &Db, state: &State, cache_bytes: usize) -> Result<CheckedH
     let ranges = ranges::split(db, state.revision)?;
     let threads = thread::available_parallelism().map_or(1, NonZero::get).min(ranges.len()).min(THREADS_MAX);
     let next = AtomicUsize::new(0);
+
     thread::scope(|scope| {
         let (sender, results) = mpsc::sync_channel(RANGES_MAX);
         for _ in 0..threads {
@@ -108,6 +110,7 @@ fn verify_history(db: &Db, state: &State, cache_bytes: usize) -> Result<CheckedH
             thread.map_err(|error| format!("start a thread to verify the history: {error}"))?;
         }
         drop(sender);
+
         let mut history = HistoryCheck::new(state, Index::new(cache_bytes));
         in_order(results, ranges.len(), |range| Ok(history.add_range(range)?))?;
         Ok(history.finish()?)
@@ -159,7 +162,7 @@ fn verify_range(db: &Db, state: &State, range: RevisionRange) -> Result<CheckedR
 /// Checks the format and the cluster. Writes them into an empty database, and into one that belongs to no cluster yet.
 fn identify(db: &Db, expect: Expect, expected: Option<ClusterId>) -> Result<Option<ClusterId>, OpenError> {
     let format = match identity::read_format(db)? {
-        Some(format) if !(identity::FIRST_FORMAT..=identity::DATABASE_FORMAT).contains(&format) => {
+        Some(format) if !(released::OLDEST_FORMAT..=identity::DATABASE_FORMAT).contains(&format) => {
             return Err(OpenError::Format(format));
         }
         Some(format) => format,
@@ -212,7 +215,7 @@ mod tests {
     fn filled(folder: &std::path::Path) -> (Db, State) {
         let lock = Arc::new(File::open(folder).unwrap());
         let db = Db::open(&folder.join("sled"), lock).unwrap();
-        db.commit(&identity::rows(identity::FIRST_FORMAT, None)).unwrap();
+        db.commit(&identity::rows(released::OLDEST_FORMAT, None)).unwrap();
         let (mut state, mut records) = (State::empty(), BTreeMap::<Key, Counters>::new());
         for number in 2..REVISIONS + 2 {
             let (revision, key) = (Revision(number), Key::from(format!("key-{}", number % 700)));

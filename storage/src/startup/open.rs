@@ -53,6 +53,7 @@ pub(crate) fn open(path: &Path, options: &StoreOptions) -> Result<Opened, OpenEr
     let exports = Exports::open(&directory.snapshots());
     let exports = Arc::new(exports.map_err(|error| Fatal::io("list snapshots in", path, &error))?);
     let current = directory.current().map_err(|error| Fatal::io("read CURRENT in", path, &error))?;
+
     let opener = Opener { directory, exports, options };
     let (db, loaded, repair) = match current {
         CurrentDatabase::Named(database) => opener.open_or_repair(&database, Expect::Store)?,
@@ -70,6 +71,7 @@ pub(crate) fn open(path: &Path, options: &StoreOptions) -> Result<Opened, OpenEr
             (db, loaded, None)
         }
     };
+
     let Opener { directory, exports, .. } = opener;
     if let Err(error) = directory.create_ballast(options.ballast_bytes) {
         tracing::warn!(directory = %path.display(), %error, "cannot create the ballast file; continuing without it");
@@ -116,6 +118,7 @@ impl Opener<'_> {
         }
         let path = quarantine.as_ref().map(|path| path.display().to_string()).unwrap_or_default();
         tracing::error!(%reason, quarantine = %path, "the database is damaged; rebuilding it from a snapshot");
+
         let mut unreadable = None;
         for (applied, file) in self.exports.newest_first() {
             match self.build_from(&file) {
@@ -140,6 +143,7 @@ impl Opener<'_> {
                 }
             }
         }
+
         if let Some(error) = unreadable {
             return Err(self.io("read snapshots in", error).into());
         }
