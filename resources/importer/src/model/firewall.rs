@@ -1,4 +1,7 @@
-//! Tables, chains and rules, in one form for iptables and nftables.
+//! The rules of another firewall: tables, chains and rules, in one form for iptables and nftables.
+//!
+//! The import is only about the first packets of connections and about their responses. So a match that does not describe such packets by
+//! their fields is reduced to the [`Phase`]s in which it holds: `--ctstate ESTABLISHED` holds for responses, and `--syn` for first packets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,7 +16,7 @@ use super::addresses;
 use super::interfaces;
 use super::packets::{Field, ICMP_V6, PING};
 
-/// The characters of a rule in a message.
+/// Upper limit for the characters of a rule that a message quotes.
 const QUOTED_MAX: usize = 300;
 
 /// The rules of all other firewalls of a host.
@@ -28,7 +31,7 @@ pub struct Firewall {
     pub(crate) service_names: BTreeMap<String, String>,
 }
 
-/// An `inet` table of nftables appears once for each family.
+/// A table for one IP version. An `inet` table of nftables appears once for each version.
 #[derive(Debug)]
 pub(crate) struct Table {
     pub(crate) backend: Backend,
@@ -38,14 +41,15 @@ pub(crate) struct Table {
     pub(crate) chains: BTreeMap<String, Chain>,
 }
 
+/// The program that manages a table.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Backend {
-    /// With a program such as `ip6tables-nft`.
+    /// iptables, with the name of the program, such as `ip6tables-nft`.
     Iptables(String),
-    /// With the table as nft prints it.
+    /// nftables, with the text of the table as nft prints it.
     Nft(String),
-    /// The same for a table in the kernel that has rules of nft beside those of iptables or of another program. Neither can be
-    /// deleted or written back as a whole.
+    /// A table in the kernel that has rules of nft beside those of iptables or of another program, with its text as nft prints it. Such a
+    /// table cannot be deleted or written back as a whole.
     Shared(String),
 }
 
@@ -79,7 +83,7 @@ pub(crate) struct Rule {
     pub(crate) target: Target,
     pub(crate) origin: Rc<Origin>,
     pub(crate) comment: Option<Rc<str>>,
-    /// The program that maintains the rule, also after the switch.
+    /// The program that maintains the rule, such as Docker or fail2ban. It goes on doing so after the old firewall is switched off.
     pub(crate) owner: Option<&'static str>,
     /// The number by which nft finds the rule. `None` in a table that only iptables has listed.
     pub(crate) handle: Option<u64>,
@@ -101,31 +105,32 @@ pub(crate) struct Origin {
     pub(crate) text: String,
 }
 
+/// One match of a rule.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Condition {
+    /// The field has one of these values.
     In(Field, Ranges),
-    /// The value before DNAT.
+    /// The field had one of these values before DNAT.
     Original(Field, Ranges),
     /// Holds for the packets in these phases.
     During(Vec<Phase>),
     /// The source or the destination has one of these types.
     Type(Field, Vec<AddressType>),
-    /// With `is_over`, it holds for the packets beyond the limit, and otherwise for the others.
-    Rate {
-        limit: Limit,
-        is_over: bool,
-        is_shared: bool,
-    },
-    /// The result for a packet whose source is not forged.
+    /// A rate limit. With `is_over`, it holds for the packets beyond the limit, and otherwise for the others. With `is_shared`, all sources
+    /// count together.
+    Rate { limit: Limit, is_over: bool, is_shared: bool },
+    /// A check of the reverse path, with its result for a packet whose source is not forged.
     ReversePath(bool),
+    /// A match that the import does not understand.
     Unknown,
 }
 
+/// The place of a packet in its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
     /// The first packet of a connection.
     New,
-    /// The same after DNAT.
+    /// The first packet of a connection after DNAT.
     Translated,
     Response,
 }
@@ -152,7 +157,7 @@ pub(crate) enum Target {
     Translate(Translation),
     /// Masquerading without options, or with `Some` SNAT to one address.
     Masquerade(Option<u128>),
-    /// Other SNAT, a mark or the like. It decides nothing, and must go on after the switch.
+    /// Other SNAT, a mark or the like. It decides nothing, and must stay in force when the old firewall is switched off.
     Modify,
     Unknown,
 }
@@ -239,7 +244,7 @@ impl Hook {
 }
 
 impl Origin {
-    /// The value for `--skip`. A line number would change with each ban of fail2ban.
+    /// The value by which `--skip` names the rule: a hash of its text. A line number would change with each ban of fail2ban.
     pub(crate) fn id(&self) -> String {
         short_hash(&self.text)
     }
@@ -274,6 +279,7 @@ impl Condition {
         Condition::In(field, values)
     }
 
+    /// A condition that holds for all packets or for none.
     pub(crate) fn fixed(holds: bool) -> Condition {
         Condition::during(|_| holds)
     }
@@ -297,7 +303,7 @@ impl Condition {
         Some(Condition::during(|phase| phases.contains(&phase) != is_negated))
     }
 
-    /// `holds` gets the only TCP flag of a usual packet.
+    /// A match of TCP flags. `holds` is called with the only flag of a usual packet: `syn` for a first packet, and `ack` for a response.
     pub(crate) fn tcp_flag(holds: impl Fn(&str) -> bool) -> Condition {
         Condition::during(|phase| holds(if phase == Phase::Response { "ack" } else { "syn" }))
     }
@@ -316,6 +322,7 @@ impl Condition {
                 _ => return None,
             }
         }
+
         let all = [AddressType::Local, AddressType::Remote, AddressType::Broadcast, AddressType::Multicast];
         Some(Condition::Type(
             field,

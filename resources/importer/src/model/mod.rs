@@ -1,5 +1,7 @@
-//! A [`firewall`] as the kernel runs it. Its rules match sets of [`packets`], whose [`addresses`], [`interfaces`] and other
-//! fields are ranges of numbers.
+//! The model of another firewall, which the readers produce and the translation consumes.
+//!
+//! A [`firewall`] has tables, chains and rules, as the kernel runs them. A rule matches a set of [`packets`], in which each field is a set of
+//! numbers. [`addresses`] and [`interfaces`] turn addresses and names into such numbers.
 
 pub(crate) mod addresses;
 pub(crate) mod firewall;

@@ -1,4 +1,5 @@
-//! The first packets of some connections of one IP version: a set of values for each field.
+//! A set of packets as one rule matches it: a set of values for each field, such as "TCP, port 80 or 443, from 10.0.0.0/8, anything else".
+//! The packets are the first ones of their connections, and have one IP version.
 
 use std::ops::{Index, IndexMut};
 
@@ -14,9 +15,12 @@ pub(crate) const WITH_PORTS: [u8; 3] = [TCP, UDP, SCTP];
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Field {
     Protocol,
+    /// The destination port.
     Port,
     SourcePort,
+    /// The interface at which the packet arrives.
     Arriving,
+    /// The interface through which it leaves.
     Leaving,
     Source,
     Destination,
@@ -35,6 +39,7 @@ impl Field {
     ];
 }
 
+/// The values of each [`Field`]. The set has every combination of them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Packets([Ranges; 7]);
 
@@ -70,12 +75,12 @@ impl Packets {
         Field::ALL.into_iter().all(|field| field == ignored || self[field].covers(&other[field]))
     }
 
-    /// `None` if no packet is in both.
+    /// The intersection. `None` if no packet is in both sets.
     pub(crate) fn and(&self, other: &Packets) -> Option<Packets> {
         self.overlaps(other).then(|| Packets(Field::ALL.map(|field| self[field].and(&other[field]))))
     }
 
-    /// The parts do not overlap.
+    /// The packets that are not in `other`, as sets that do not overlap.
     pub(crate) fn without(&self, other: &Packets) -> Vec<Packets> {
         if !self.overlaps(other) {
             return vec![self.clone()];

@@ -13,7 +13,7 @@ use appliance_resources::network::docker::{MAIN_CHAIN, Match, Networks, POLICY_C
 use crate::model::firewall::{Condition, Phase, Rule, Table, Target};
 use crate::model::packets::{Field, ICMP_V6, PING};
 
-/// Leaves out what the node maintains for `--past-docker`.
+/// Removes the chain that our own node maintains for `--past-docker`, and the jump to it.
 pub(super) fn remove_own_rules(table: &mut Table) {
     table.chains.remove(PAST_DOCKER_CHAIN);
     if let Some(chain) = table.chains.get_mut(POLICY_CHAIN) {
@@ -76,6 +76,7 @@ pub(crate) fn has_exceptions_from_policy(table: &Table) -> bool {
     false
 }
 
+/// What the rules in Docker's own chains reveal about its networks.
 fn networks(tables: &[Table]) -> Networks {
     let chains = tables.iter().flat_map(|table| &table.chains);
     let of_docker = chains.filter(|(name, _)| owner_of(name) == Some(DOCKER));
@@ -83,7 +84,8 @@ fn networks(tables: &[Table]) -> Networks {
     Networks::new(of_docker.flat_map(|(_, chain)| &chain.rules).flat_map(matches))
 }
 
-/// Docker translates the source for each bridge, and for each container that connects to its own published port.
+/// Whether these options are one of Docker's masquerading rules. Docker writes one for each bridge, and one for each container that connects
+/// to its own published port.
 fn is_source_nat(words: &[&str], networks: &Networks, has_docker: bool) -> bool {
     match words {
         ["-s", _, "!", "-o", name, "-j", "MASQUERADE"] | ["-o", name, "-m", "addrtype", .., "MASQUERADE"] => {
@@ -96,6 +98,7 @@ fn is_source_nat(words: &[&str], networks: &Networks, has_docker: bool) -> bool 
     }
 }
 
+/// The matches of a rule, in the form in which [`Networks`] recognises Docker's rules.
 fn matches(rule: &Rule) -> Vec<Match> {
     let words = words(rule);
     let is_flag = |word: &str| word == "!" || word.starts_with('-');
@@ -116,7 +119,8 @@ fn matches(rule: &Rule) -> Vec<Match> {
     options.filter_map(read).collect()
 }
 
-/// The options of a rule as iptables prints them. If nft has written to the same chain, only the text of nft is known.
+/// The options of a rule as iptables prints them. If nft has written to the same chain, only the text of nft is known, and its words are
+/// translated.
 fn words(rule: &Rule) -> Vec<&str> {
     let all = Vec::from_iter(rule.origin.text.split_whitespace().map(|word| word.trim_matches('"')));
     if let ["-A", _chain, options @ ..] = &all[..] {

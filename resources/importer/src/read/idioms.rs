@@ -1,4 +1,7 @@
-//! Patterns of several rules. A rule gets the meaning of a pattern only if the other parts are there too.
+//! Recognises idioms that consist of several rules, which a reader of single rules cannot understand.
+//!
+//! For example, `-m recent --update --hitcount 6` is a rate limit only if another rule records the same packets with `-m recent --set`. The
+//! other idioms are Docker's rules in the built-in chains, and Tailscale's mark.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +9,7 @@ use super::docker;
 use crate::model::firewall::{Chain, Condition, Phase, Recent, Rule, Table, Target};
 use crate::model::packets::Field;
 
-/// Reads the patterns in the tables of all programs.
+/// Corrects the rules of all tables that are part of an idiom.
 pub(super) fn recognise(tables: &mut [Table]) {
     tables.iter_mut().for_each(docker::remove_own_rules);
     docker::mark_rules(tables);
@@ -18,6 +21,7 @@ pub(super) fn recognise(tables: &mut [Table]) {
         }
     }
 
+    // A rule that counts the hits of such a list was read as a rate limit, and becomes unknown.
     for table in tables {
         for (name, chain) in &mut table.chains {
             if name == "ts-forward" {
@@ -77,7 +81,8 @@ fn new_packets(rule: &Rule) -> Vec<&Condition> {
     rule.conditions.iter().filter(selects).collect()
 }
 
-/// Tailscale marks the packets that arrive at its interface, and accepts the marked packets in the next rule.
+/// Replaces Tailscale's match of a mark with a match of its interface. Tailscale marks the packets that arrive at that interface, and accepts
+/// the marked packets in the next rule.
 fn follow_mark_of_tailscale(chain: &mut Chain) {
     let is_about_mark = |rule: &Rule| rule.origin.text.contains("mark");
     let is_interface = |condition: &&Condition| matches!(condition, Condition::In(Field::Arriving, _));

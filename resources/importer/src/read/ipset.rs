@@ -1,4 +1,4 @@
-//! The output of `ipset save`.
+//! Reads the output of `ipset save`, for the rules of iptables with `--match-set`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -8,22 +8,25 @@ use appliance_resources::address::{Family, Ranges};
 use super::system::{Input, System};
 use crate::model::addresses;
 
-/// The sets of permanent addresses. Those with timeouts and those that a rule fills are missing, so that their rules are unknown.
+/// The sets of permanent addresses, by IP version and name. A set with timeouts, or one that a rule fills, is left out, so a rule that uses
+/// it counts as unknown.
 #[derive(Default)]
 pub(super) struct Sets(BTreeMap<(Family, String), Ranges>);
 
 impl Sets {
-    /// The sets in the first of the files, or else those in the kernel.
+    /// The sets that `rules` can use. They come from the first of `files` that exists, or else from the kernel.
     pub(super) fn for_rules(system: &dyn System, rules: &Input, files: &[PathBuf]) -> Result<Sets, String> {
         if !rules.text.contains("--match-set") {
             return Ok(Sets::default());
         }
+
         let input = match Input::find(system, files)? {
             Some(file) => Some(file),
             None => Input::of_program(system, "ipset", &["save"])?,
         };
         let mut sets = input.map_or(Ok(Sets::default()), |input| Sets::parse(&input))?;
 
+        // A set that a rule changes has no permanent content.
         let words = Vec::from_iter(rules.text.split_whitespace());
         for pair in words.windows(2).filter(|pair| ["--add-set", "--del-set"].contains(&pair[0])) {
             sets.0.retain(|(_, name), _| name != pair[1]);
@@ -55,6 +58,8 @@ impl Sets {
                         );
                     }
                 }
+
+                // Any other type, option or entry makes the whole set unknown.
                 ["create" | "add", name, ..] => {
                     sets.remove(name);
                 }

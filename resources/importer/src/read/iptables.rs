@@ -1,4 +1,5 @@
-//! The input of `iptables-restore`: tables, chains and the positions of rules.
+//! Reads the format of `iptables-save` and `iptables-restore`: the tables, the chains and the order of their rules. [`iptables_rule`] parses
+//! each single rule.
 
 use std::rc::Rc;
 
@@ -13,8 +14,10 @@ use crate::model::firewall::{Backend, Base, Chain, Firewall, Hook, Origin, Table
 /// The parts by which the files for IPv4 and IPv6 differ in their names.
 const NAMES: [[&str; 2]; 3] = [["v4", "v6"], ["iptables", "ip6tables"], ["rules4", "rules6"]];
 
+/// The usual names of a file with the output of `ipset save`.
 const SET_FILES: [&str; 3] = ["ipsets", "ipset", "ipset.conf"];
 
+/// The tables of iptables, with the priorities of their built-in chains.
 const PRIORITIES: [(&str, i32); 5] =
     [("raw", -300), ("mangle", -150), ("nat", -100), ("filter", 0), ("security", 50)];
 
@@ -39,7 +42,7 @@ pub(super) fn read_output(
     Reader { firewall, family, program, names, table: None, comment: None }.read(output)
 }
 
-/// Adds a file to the earlier rules, as `--noflush` does. The sets of addresses can be in a file beside `named`.
+/// Adds a file to the earlier rules, as `--noflush` does. `named` is the file that the user has named, beside which the sets of addresses can be.
 pub(super) fn add_file(
     system: &dyn System,
     input: &Input,
@@ -71,9 +74,11 @@ pub(super) fn read_file(system: &dyn System, input: &Input, firewall: &mut Firew
             input.path.display()
         ));
     }
+
     let name = input.path.file_name().unwrap_or_default().to_string_lossy();
     let has_ipv6_name = NAMES.iter().any(|[_, ipv6]| name.contains(ipv6));
     let named = if has_ipv6_name { Family::V6 } else { Family::V4 };
+
     let other_name = |[ipv4, ipv6]: [&str; 2]| {
         input.beside(&named.select(name.replace(ipv4, ipv6), name.replace(ipv6, ipv4)))
     };
@@ -92,9 +97,9 @@ struct Reader<'a> {
     family: Family,
     program: String,
     names: Names,
-    /// The position of the table before the next `COMMIT`.
+    /// The index in `firewall.tables` of the open table, from its line `*NAME` to its `COMMIT`.
     table: Option<usize>,
-    /// ufw writes a comment before its rules.
+    /// The comment for the next rules. ufw writes it into a line before them.
     comment: Option<Rc<str>>,
 }
 
@@ -105,6 +110,7 @@ impl Reader<'_> {
         if is_listing {
             self.open("filter")?;
         }
+
         for mut line in input.lines() {
             if line.text.starts_with('[')
                 && let Some((_counters, rule)) = line.text.split_once(']')
@@ -114,6 +120,7 @@ impl Reader<'_> {
             let line = Rc::new(line);
             self.line(&line).map_err(|why| line.error(why))?;
         }
+
         if self.table.is_some() && !is_listing {
             return Err(format!("{} does not end with COMMIT, so it may be cut off", input.path.display()));
         }
@@ -125,12 +132,15 @@ impl Reader<'_> {
             self.remark(&line.text);
             return Ok(());
         }
+
         let words = split(&line.text)?;
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
+
         // One file can have the rules of both versions.
         if words.contains(&self.family.select("-6", "-4")) {
             return Ok(());
         }
+
         match words.strip_prefix(&[self.family.select("-4", "-6")]).unwrap_or(&words) {
             [] => {}
             ["COMMIT"] => self.table = None,
@@ -156,6 +166,7 @@ impl Reader<'_> {
         Ok(())
     }
 
+    /// Reads a line that begins with `#`. It can have ufw's comment for the next rules, or say that the file is for IPv6.
     fn remark(&mut self, text: &str) {
         if text.starts_with("###") {
             self.comment = text.split_once(" comment=").and_then(|(_, digits)| from_hex(digits));
@@ -173,6 +184,7 @@ impl Reader<'_> {
         if !is_table(name) {
             return Err("iptables has no such table".to_owned());
         }
+
         let (tables, backend) = (&mut self.firewall.tables, Backend::Iptables(self.program.clone()));
         self.table = tables.iter().position(|table| table.name == name && table.backend == backend);
         if self.table.is_none() {
@@ -238,7 +250,7 @@ impl Reader<'_> {
     }
 }
 
-/// These programs write rules into the chains of others.
+/// The program that marks its rules with such a comment. These programs write into the chains of others.
 fn owner_of_comment(comment: &str) -> Option<&'static str> {
     let owners = [
         ("by Fail2Ban", "fail2ban"),
@@ -255,7 +267,7 @@ fn from_hex(digits: &str) -> Option<Rc<str>> {
     Some(String::from_utf8_lossy(&bytes).into())
 }
 
-/// Unlike a shell, iptables-restore knows only double quotes.
+/// Splits a line into words. Unlike a shell, iptables-restore knows only double quotes.
 fn split(line: &str) -> Result<Vec<String>, String> {
     let (mut words, mut word, mut is_quoted) = (Vec::new(), None::<String>, false);
     let mut letters = line.chars();
@@ -271,6 +283,7 @@ fn split(line: &str) -> Result<Vec<String>, String> {
             _ => word.get_or_insert_default().push(letter),
         }
     }
+
     words.extend(word);
     if is_quoted { Err("a closing quote is missing".to_owned()) } else { Ok(words) }
 }

@@ -1,4 +1,4 @@
-//! A table of iptables-nft in the kernel, to which nft may have written too.
+//! Reads a table of iptables-nft from the kernel, to which nft may have written too.
 //!
 //! Neither program can read all of such a table. The JSON of nft has only the names of iptables' extensions, without their values.
 //! `iptables-save` prints a rule of nft without the parts that it does not know, such as a set of addresses, or refuses the table.
@@ -35,6 +35,7 @@ pub(super) fn split_name(table: &str) -> Option<(Family, &str)> {
     iptables::is_table(name).then_some((family, name))
 }
 
+/// Adds the table `name`, such as `filter`, to the firewall.
 pub(super) fn read(
     system: &dyn System,
     family: Family,
@@ -56,6 +57,7 @@ pub(super) fn read(
             return Ok(());
         }
     };
+
     if nft::is_dormant(&listing.text) {
         return nft::read(&listing, &[], firewall);
     }
@@ -68,6 +70,7 @@ pub(super) fn read(
         return Ok(());
     }
 
+    // The table is mixed. Read all of it from nft, and then replace the rules that iptables has written and printed.
     let mut printed = iptables.rules_by_handle(saved, &listing.objects, &mut firewall.notes);
     translate_extensions(system, &full_name, &mut listing, &printed);
     let count = firewall.tables.len();
@@ -184,6 +187,7 @@ fn is_of_iptables(rule: &Value) -> bool {
     has("xt") || (has("counter") && statements.iter().all(is_plain))
 }
 
+/// Whether iptables can write this statement without an extension.
 fn is_plain(statement: &Value) -> bool {
     let Some(test) = statement.get("match") else {
         let has_other_limit =
@@ -253,7 +257,8 @@ fn translate_extensions(
     }
 }
 
-/// One rule of nft can have become several, which all give way to the rule of iptables with the same handle.
+/// Replaces the rules that were read from nft with those that iptables has `printed`. One rule of nft can have become several, which all give
+/// way to the one with the same handle.
 fn replace_rules(rules: &mut Vec<Rule>, printed: &mut BTreeMap<u64, Rule>) {
     let parts = rules.chunk_by(|one, next| one.handle == next.handle);
     let replaced = parts.flat_map(|parts| match parts[0].handle.and_then(|handle| printed.remove(&handle)) {

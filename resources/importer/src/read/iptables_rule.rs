@@ -1,4 +1,5 @@
-//! The matches and the target of one rule of iptables. Whatever is not understood becomes [`Condition::Unknown`].
+//! Parses the matches and the target of one rule of iptables, such as `-p tcp --dport 22 -j ACCEPT`. A match that is not understood becomes
+//! [`Condition::Unknown`], and the translation decides later whether that matters.
 
 use std::collections::BTreeSet;
 
@@ -24,6 +25,7 @@ const DETAILS: &str = "-4 -6 -c --comment --reject-with --to --to-destination --
     --name --rsource --rttl --reap --seconds --hitcount --hashlimit-burst --hashlimit-mode --hashlimit-name --hashlimit-htable-expire \
     --hashlimit-htable-size --hashlimit-htable-max --invert --loose --validmark --random --persistent --rt-type";
 
+/// The targets that change a packet without deciding about it.
 const MODIFYING: &str =
     "MASQUERADE SNAT MARK CONNMARK TCPMSS TOS DSCP TTL HL CLASSIFY CHECKSUM CT SECMARK CONNSECMARK TEE";
 
@@ -53,6 +55,7 @@ struct Parser<'a> {
     names: &'a Names,
 }
 
+/// Parses the words after `-A CHAIN`. Fails only for a syntax error.
 pub(super) fn parse(
     words: &[&str],
     family: Family,
@@ -75,16 +78,19 @@ pub(super) fn parse(
             _ => rule.conditions.push(parser.condition(flag).unwrap_or(Condition::Unknown)),
         }
     }
+
     // A damaged option can be the target.
     if rule.has_unknown_match() && parser.flag(&["-j", "--jump", "-g", "--goto"]).is_none() {
         rule.target = Target::Unknown;
     }
+
     if let Some(name) = parser.value(&["--match-set"]) {
         rule.owner = owner_of(name);
         if let (None, Some(addresses)) = (rule.owner, names.sets.get(family, name)) {
             notes.insert(note_about_set(name, addresses.is_empty()));
         }
     }
+
     rule.conditions.sort();
     Ok(rule)
 }
@@ -118,28 +124,32 @@ impl<'a> Parser<'a> {
         Some(Recent::Counts { list, hits: self.value(&["--hitcount"])?.parse().ok()? })
     }
 
+    /// The condition for one option, or `None` if it is unknown.
     fn condition(&self, flag: &Flag<'_>) -> Option<Condition> {
         let (family, is_negated) = (self.family, flag.is_negated);
-        let of = |field, values: Ranges| Some(Condition::field(family, field, values.negated_if(is_negated)));
+        let is_in =
+            |field, values: Ranges| Some(Condition::field(family, field, values.negated_if(is_negated)));
         let addresses = |text: &str| list(text, |item| addresses::parse(family, item));
         let interface = |text: &str| Some(Ranges::new([interfaces::parse(text, '+')?]));
         match (flag.name, &flag.values[..]) {
             ("-p" | "--protocol" | "--proto", ["all" | "ALL" | "0"]) => Some(Condition::fixed(!is_negated)),
-            ("-p" | "--protocol" | "--proto", [name]) => of(Field::Protocol, Ranges::of([protocol(name)?])),
-            ("-s" | "--source" | "--src" | "--src-range", [text]) => of(Field::Source, addresses(text)?),
-            ("-d" | "--destination" | "--dst" | "--dst-range", [text]) => {
-                of(Field::Destination, addresses(text)?)
+            ("-p" | "--protocol" | "--proto", [name]) => {
+                is_in(Field::Protocol, Ranges::of([protocol(name)?]))
             }
-            ("-i" | "--in-interface", [name]) => of(Field::Arriving, interface(name)?),
-            ("-o" | "--out-interface", [name]) => of(Field::Leaving, interface(name)?),
+            ("-s" | "--source" | "--src" | "--src-range", [text]) => is_in(Field::Source, addresses(text)?),
+            ("-d" | "--destination" | "--dst" | "--dst-range", [text]) => {
+                is_in(Field::Destination, addresses(text)?)
+            }
+            ("-i" | "--in-interface", [name]) => is_in(Field::Arriving, interface(name)?),
+            ("-o" | "--out-interface", [name]) => is_in(Field::Leaving, interface(name)?),
             ("--dport" | "--dports" | "--destination-port" | "--destination-ports", [text]) => {
-                of(Field::Port, self.ports(text)?)
+                is_in(Field::Port, self.ports(text)?)
             }
             ("--sport" | "--sports" | "--source-port" | "--source-ports", [text]) => {
-                of(Field::SourcePort, self.ports(text)?)
+                is_in(Field::SourcePort, self.ports(text)?)
             }
-            ("--match-set", [name, "src"]) => of(Field::Source, self.names.sets.get(family, name)?),
-            ("--match-set", [name, "dst"]) => of(Field::Destination, self.names.sets.get(family, name)?),
+            ("--match-set", [name, "src"]) => is_in(Field::Source, self.names.sets.get(family, name)?),
+            ("--match-set", [name, "dst"]) => is_in(Field::Destination, self.names.sets.get(family, name)?),
             ("--ctorigdstport", [text]) => {
                 Some(Condition::Original(Field::Port, self.ports(text)?.negated_if(is_negated)))
             }
@@ -175,6 +185,7 @@ impl<'a> Parser<'a> {
         }
     }
 
+    /// The condition for an option of `-m limit`, `-m hashlimit` or `-m recent`.
     fn rate(&self, flag: &Flag<'_>) -> Option<Condition> {
         let with_burst = |text: &str, burst: &str| {
             let (rate, unit) = text.split_once('/').unwrap_or((text, "second"));
@@ -300,6 +311,7 @@ impl<'a> Parser<'a> {
     }
 }
 
+/// Groups the words of a rule into options with their values.
 fn flags<'a>(words: &[&'a str]) -> Result<Vec<Flag<'a>>, String> {
     let (mut flags, mut is_negated) = (Vec::<Flag<'a>>::new(), false);
     for word in words.iter().copied() {

@@ -1,7 +1,12 @@
-//! The readers. There are two for rules: [`iptables`] for the text of `iptables-save`, and [`nft`] for nft's JSON.
+//! Reads another firewall into the model, from a file or from the kernel.
 //!
-//! The files of [`ufw`] have the first form. A [`zone`] of firewalld becomes an [`nft_script`], which nft turns into the second.
-//! A table of [`iptables_nft`] in the kernel needs both readers. At the end, [`idioms`] reads the patterns of several rules.
+//! Two readers parse rules: [`iptables`] reads the text of `iptables-save`, and [`nft`] reads nft's JSON. The other sources use these two:
+//!
+//! * The files of [`ufw`] have the syntax of iptables.
+//! * A [`zone`] of firewalld becomes an [`nft_script`], which nft turns into JSON.
+//! * A table of [`iptables_nft`] in the kernel needs both readers.
+//!
+//! At the end, [`idioms`] recognises the patterns that consist of several rules.
 
 pub(crate) mod docker;
 mod idioms;
@@ -25,7 +30,7 @@ pub use self::live::read_live;
 use self::system::{Input, System};
 use crate::model::firewall::Firewall;
 
-/// The beginnings of lines that only a script has.
+/// The beginnings of lines that only a shell script has.
 const COMMANDS: [&str; 10] = [
     "iptables",
     "ip6tables",
@@ -44,6 +49,7 @@ pub fn read_file(system: &dyn System, path: &Path) -> Result<Firewall, String> {
     let name = path.display();
     let input = Input::find(system, &[path])?.ok_or_else(|| format!("{name} does not exist"))?;
     let first = input.text.trim_start().lines().next().unwrap_or_default();
+
     let mut firewall = Firewall::default();
     if first.starts_with('<') {
         let script = zone::script(system, &input, &mut firewall)?;

@@ -1,4 +1,7 @@
-//! The tables, sets and chains in nft's JSON.
+//! Reads the tables and chains of nftables into the model. [`nft_rule`] parses each single rule.
+//!
+//! It needs two listings of the same tables. The JSON has the meaning of the rules, and the text has the form in which messages quote them
+//! and in which they are saved. The handle of a rule connects the two.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -22,7 +25,7 @@ pub(super) const TEXT_FLAGS: &str = "-as";
 /// Upper limit for the rules of a table. Each element of a verdict map or of a set of pairs counts as one.
 const RULES_MAX: usize = 200_000;
 
-/// So many unknown rules of a table are looked up in the script. The others are named by their chain.
+/// Upper limit for the unknown rules of a table whose line is searched in the user's file. The others are named by their chain.
 const SEARCHES_MAX: usize = 100;
 
 /// Networks in the rule of firewalld against invalid 6to4 addresses.
@@ -54,7 +57,7 @@ pub(super) fn run(system: &dyn System, arguments: &[&str]) -> Result<String, Str
     Ok(output.ok_or("nft is missing; install the package nftables")?.text)
 }
 
-/// `script` has made the tables, if they come from a file.
+/// Adds the tables of a listing to the firewall. `script` has the lines of the file that has created them, and is empty for the live rules.
 pub(super) fn read(all: &Listing, script: &[Origin], firewall: &mut Firewall) -> Result<(), String> {
     let mut tables: BTreeMap<String, Vec<Value>> = BTreeMap::new();
     for object in &all.objects {
@@ -62,6 +65,7 @@ pub(super) fn read(all: &Listing, script: &[Origin], firewall: &mut Firewall) ->
             tables.entry(table_of(content)).or_default().push(object.clone());
         }
     }
+
     for (name, objects) in tables {
         let families: &[Family] = match name.split(' ').next() {
             Some("inet") => &Family::ALL,
@@ -69,6 +73,7 @@ pub(super) fn read(all: &Listing, script: &[Origin], firewall: &mut Firewall) ->
             Some("ip6") => &[Family::V6],
             _ => &[],
         };
+
         let start = format!("table {name} {{");
         let lines =
             all.text.lines().skip_while(|line| !line.starts_with(&start)).take_while(|line| *line != "}");
@@ -109,7 +114,7 @@ pub(super) fn objects(json: &str) -> Result<Vec<Value>, String> {
     Ok(document.remove("nftables").unwrap_or_default())
 }
 
-/// `inet filter`.
+/// The table of a chain, a set or a rule, such as `inet filter`.
 pub(super) fn table_of(object: &Value) -> String {
     format!("{} {}", word(object, "family"), word(object, "table"))
 }
@@ -127,6 +132,7 @@ pub(super) fn texts_by_handle(listing: &str) -> BTreeMap<u64, &str> {
     rules.filter_map(|(text, handle)| Some((handle.parse().ok()?, text))).collect()
 }
 
+/// The chains of a table, still without their rules.
 fn chains(objects: &[Value]) -> BTreeMap<String, Chain> {
     let mut chains = BTreeMap::new();
     for chain in objects.iter().filter_map(|object| object.get("chain")) {
@@ -156,6 +162,7 @@ fn chains(objects: &[Value]) -> BTreeMap<String, Chain> {
     chains
 }
 
+/// Parses the rules of one table for one IP version, and appends them to their chains.
 fn add_rules(
     objects: &[Value],
     listing: &str,
@@ -176,6 +183,7 @@ fn add_rules(
             firewall.has_6to4_rule = true;
             continue;
         }
+
         let mut origin = Origin { place: format!("table {table}, chain {chain}"), text };
         let rules = nft_rule::parse(&object["expr"], &matcher);
         let is_unknown = |rule: &Rule| rule.target == Target::Unknown || rule.has_unknown_match();
@@ -183,6 +191,7 @@ fn add_rules(
             searches += 1;
             origin.place = most_similar(script, &origin.text).unwrap_or(origin.place);
         }
+
         count += rules.len();
         if count > RULES_MAX {
             return Err(origin.error(format!("with this rule, the table has more than {RULES_MAX}")));
@@ -203,7 +212,8 @@ fn add_rules(
     Ok(())
 }
 
-/// The place of the line that has made a rule. nft does not record it, and prints the rule without variables.
+/// The place of the line in `script` that has most likely created a rule. nft does not record that line, and prints the rule without
+/// variables, so the words are compared.
 fn most_similar(script: &[Origin], rule: &str) -> Option<String> {
     fn words(text: &str) -> BTreeSet<&str> {
         text.split(|letter: char| !letter.is_alphanumeric()).filter(|word| !word.is_empty()).collect()

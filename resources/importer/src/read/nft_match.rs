@@ -1,4 +1,5 @@
-//! The matches of nftables, for one IP version. `None` always means that a match is unknown.
+//! Turns a match of nftables, such as `tcp dport { 80, 443 }`, into conditions of the model. In this file, a result of `None` always means
+//! that the import does not understand the match.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,12 +18,14 @@ use crate::model::firewall::Condition;
 use crate::model::interfaces;
 use crate::model::packets::{Field, PING, SCTP, WITH_PORTS};
 
+/// Reads the matches of one table for one IP version.
 pub(super) struct Matcher {
     pub(super) family: Family,
     /// The elements of the sets and maps that do not change by themselves, by `@NAME`.
     sets: BTreeMap<String, Vec<Expression<'static>>>,
+    /// The sets whose elements have a limit or a quota, by `@NAME`.
     with_state: BTreeSet<String>,
-    /// Many rules can use one large set.
+    /// The values of the named sets that were already converted, because many rules can use one large set.
     known: RefCell<BTreeMap<String, Ranges>>,
 }
 
@@ -40,6 +43,7 @@ impl Test<'_> {
 }
 
 impl Matcher {
+    /// Collects the sets and maps among the JSON objects of a table.
     pub(super) fn new(family: Family, table: &[Value]) -> Matcher {
         let statements = table.iter().filter_map(|object| object["rule"]["expr"].as_array()).flatten();
         let filled: BTreeSet<&str> = statements
@@ -76,7 +80,8 @@ impl Matcher {
         rule.split(' ').filter_map(|word| Some((word.strip_prefix('@')?, self.sets.get(word)?.is_empty())))
     }
 
-    /// The match holds if all conditions of one alternative do.
+    /// The conditions for the match `left operator right`. It holds if all conditions of one alternative do. A concatenation, such as
+    /// `ip saddr . tcp dport`, has one alternative for each element of its set, and any other match has only one.
     pub(super) fn alternatives(
         &self,
         left: &Expression<'_>,
@@ -89,6 +94,7 @@ impl Matcher {
         if operator != "==" {
             return None;
         }
+
         let mut alternatives = Vec::new();
         for element in self.elements(right)? {
             let Expression::Named(NamedExpression::Concat(values)) = element else { return None };
@@ -110,6 +116,7 @@ impl Matcher {
             }
             single => vec![single],
         };
+
         let bare = |element: &'a Expression<'a>| match element {
             Expression::Named(NamedExpression::Elem(element)) => &*element.val,
             other => other,
@@ -117,6 +124,7 @@ impl Matcher {
         Some(elements.into_iter().map(bare).collect())
     }
 
+    /// The numbers of a single value, a range or a prefix.
     pub(super) fn range(&self, field: Field, value: &Expression<'_>) -> Option<(u128, u128)> {
         match (field, value) {
             (Field::Arriving | Field::Leaving, Expression::String(name)) => interfaces::parse(name, '*'),
@@ -164,7 +172,7 @@ impl Matcher {
         Some(vec![condition])
     }
 
-    /// A field of a header implies its protocol, even if the rest is unknown.
+    /// The conditions for a field of a header, such as `tcp dport`. The field implies its protocol, even if the rest is unknown.
     fn header(
         &self,
         protocol: &str,
@@ -175,6 +183,7 @@ impl Matcher {
         if self.family.select(["ip6", "icmpv6"], ["ip", "icmp"]).contains(&protocol) {
             return vec![Condition::fixed(false)];
         }
+
         let implied = match protocol {
             "tcp" => Ranges::of([TCP]),
             "udp" => Ranges::of([UDP]),
@@ -183,6 +192,7 @@ impl Matcher {
             "icmp" | "icmpv6" => Ranges::of([PING]),
             _ => Ranges::all(),
         };
+
         let condition = match (protocol, field, mask) {
             ("ip" | "ip6", "saddr", None) => self.field(Field::Source, test),
             ("ip" | "ip6", "daddr", None) => self.field(Field::Destination, test),
@@ -219,6 +229,7 @@ impl Matcher {
         }
     }
 
+    /// The conditions for a `ct` expression.
     fn connection(&self, key: &CT<'_>, test: Test<'_>) -> Option<Vec<Condition>> {
         match (&*key.key, &key.dir) {
             ("state" | "status" | "direction", None) => {
@@ -232,6 +243,7 @@ impl Matcher {
         }
     }
 
+    /// The condition for a `fib` expression.
     fn route(&self, lookup: &Fib, test: Test<'_>) -> Option<Condition> {
         let field = if lookup.flags.contains(&FibFlag::Saddr) { Field::Source } else { Field::Destination };
         match (&lookup.result, field, test.value) {
@@ -254,6 +266,7 @@ impl Matcher {
             "==" | "!=" => false,
             _ => return None,
         };
+
         Some(Condition::tcp_flag(|flag| {
             let present: &[&str] = if examined.contains(&flag) { &[flag] } else { &[] };
             let matches = |flags: &Vec<&str>| {
@@ -263,7 +276,8 @@ impl Matcher {
         }))
     }
 
-    /// A match of something that has this name in all imported packets. The number 0 can stand for a name.
+    /// The condition for a field that has the value `name` in all packets of the model, such as the ICMP type `echo-request`. It holds for
+    /// all packets or for none. The number 0 counts as that value too.
     fn constant(&self, name: &str, test: Test<'_>) -> Option<Condition> {
         let mut is_named = false;
         for element in self.elements(test.value)? {
@@ -280,6 +294,7 @@ impl Matcher {
         Some(Condition::field(self.family, field, self.values(field, test)?))
     }
 
+    /// The values of a field that pass the test.
     fn values(&self, field: Field, test: Test<'_>) -> Option<Ranges> {
         let values = self.set(field, test.value)?;
         match test.operator {

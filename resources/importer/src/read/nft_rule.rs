@@ -1,4 +1,5 @@
-//! The statements of one rule of nftables. A verdict map or a set of pairs becomes one rule for each element.
+//! Parses the statements of one rule of nftables, from nft's JSON. A verdict map or a set of concatenations becomes one rule of the model for
+//! each element.
 
 use appliance_resources::address::{Family, Ranges};
 use appliance_resources::packet::TCP;
@@ -11,14 +12,17 @@ use super::nft_match::Matcher;
 use crate::model::firewall::{Condition, Rule, Target, Translation, limit};
 use crate::model::packets::Field;
 
-/// The default of nft.
+/// The burst of a limit that names none, as in nft.
 const BURST: u32 = 5;
 
-/// Each statement is decoded on its own, because the types of the crate lack some of them.
+/// The rules of the model for one rule of nftables. Each statement is decoded on its own, because the types of the crate `nftables` lack some
+/// statements.
 pub(super) fn parse(statements: &Value, matcher: &Matcher) -> Vec<Rule> {
     let mut rules = vec![Rule::default()];
     for statement in statements.as_array().into_iter().flatten() {
         let kind = statement.as_object().and_then(|fields| fields.keys().next()).map_or("", String::as_str);
+
+        // Only one statement of a rule may have several alternatives, so that their numbers do not multiply.
         let parts =
             alternatives(kind, statement, matcher).filter(|parts| parts.len() == 1 || rules.len() == 1);
         let parts = parts.unwrap_or_else(|| match kind {
@@ -29,6 +33,7 @@ pub(super) fn parse(statements: &Value, matcher: &Matcher) -> Vec<Rule> {
         });
         rules = rules.iter().flat_map(|rule| parts.iter().map(|part| joined(rule, part))).collect();
     }
+
     // A rule can modify a packet and decide about it.
     if statements.as_array().into_iter().flatten().any(|statement| statement.get("mangle").is_some()) {
         rules.push(then(Target::Modify));
@@ -36,6 +41,7 @@ pub(super) fn parse(statements: &Value, matcher: &Matcher) -> Vec<Rule> {
     rules
 }
 
+/// One partial rule for each alternative of a statement, or `None` if the statement is not understood.
 fn alternatives(kind: &str, statement: &Value, matcher: &Matcher) -> Option<Vec<Rule>> {
     let (content, family) = (&statement[kind], matcher.family);
     let expression = |key: &str| decode(&content[key]);
@@ -82,7 +88,7 @@ fn has_limited_element(value: &Value) -> bool {
         .any(|element| ["limit", "quota", "ct count"].iter().any(|kind| element["elem"].get(kind).is_some()))
 }
 
-/// Newer versions of nft call a test for a route `check`, which the crate does not know.
+/// Decodes an expression. Newer versions of nft call a test for a route `check`, which the crate `nftables` knows only as `oif`.
 fn decode(value: &Value) -> Option<Expression<'static>> {
     if value["fib"]["result"] == "check" {
         return decode(&serde_json::json!({"fib": {"result": "oif", "flags": value["fib"]["flags"]}}));
@@ -168,10 +174,12 @@ fn joined(rule: &Rule, part: &Rule) -> Rule {
     rule
 }
 
+/// A partial rule that has only conditions.
 fn when(conditions: Vec<Condition>) -> Rule {
     Rule { conditions, ..Rule::default() }
 }
 
+/// A partial rule that has only a target.
 fn then(target: Target) -> Rule {
     Rule { target, ..Rule::default() }
 }

@@ -1,4 +1,4 @@
-//! An `nftables.conf`. Only nft can parse it, so nft loads it into a new, empty network namespace, and lists the result.
+//! Reads an `nftables.conf`. Only nft can parse such a file, so nft loads it into a new, empty network namespace, and lists the result.
 
 use std::path::{Path, PathBuf};
 
@@ -14,6 +14,7 @@ const INCLUDES_MAX: usize = 1_000;
 
 const STANDARD_INPUT: &str = "/dev/stdin:";
 
+/// The lines of a file with its includes, and the number and size of the included files so far.
 #[derive(Default)]
 struct Script {
     lines: Vec<Origin>,
@@ -25,6 +26,7 @@ pub(super) fn read(system: &dyn System, script: &[Origin], firewall: &mut Firewa
     nft::read(&load(system, script)?, script, firewall)
 }
 
+/// Lets nft load the lines in a new network namespace, and returns its listing.
 pub(super) fn load(system: &dyn System, script: &[Origin]) -> Result<Listing, String> {
     let text: String = script.iter().map(|line| format!("{}\n", by_names(&line.text))).collect();
     let commands = format!(
@@ -83,12 +85,14 @@ fn find(system: &dyn System, main: &Input, pattern: &str) -> Result<Vec<PathBuf>
     if pattern.contains(['?', '[']) || pattern.matches('*').count() > usize::from(name.contains('*')) {
         return Err("a path can have one * in its last part; import the live rules without -f".to_owned());
     }
+
     let matches = |found: &str| match name.split_once('*') {
         Some((start, end)) => {
             !found.starts_with('.') && found.strip_prefix(start).is_some_and(|rest| rest.ends_with(end))
         }
         None => found == name,
     };
+
     for path in [Path::new(".").join(main.beside(pattern)), Path::new("/etc").join(pattern)] {
         let mut files = system.list(path.parent().unwrap_or(&path)).map_err(|error| error.to_string())?;
         files.retain(|file| matches(&file.file_name().unwrap_or_default().to_string_lossy()));
@@ -112,7 +116,8 @@ fn without_comment(line: &str) -> &str {
     line
 }
 
-/// `iif eth0` needs the interface, which is missing in the new namespace, and early in a boot.
+/// Rewrites the matches of an interface's index to matches of its name: `iif eth0` becomes `iifname eth0`. An index needs the interface,
+/// which is missing in the new namespace, and early in a boot. The `iif` in a `fib` lookup stays.
 pub(crate) fn by_names(line: &str) -> String {
     let is_separator = |letter: char| letter.is_whitespace() || "{};\"!=".contains(letter);
     let (mut text, mut is_lookup, mut is_quoted) = (String::new(), false, false);

@@ -1,4 +1,5 @@
-//! Values in a file of iptables that its author still has to fill in. iptables refuses such a file, so no rule of it may be skipped.
+//! Finds the placeholders in a file of iptables, such as `-s YOUR_IP` in a copied example. iptables would refuse such a file, so the import
+//! reports a syntax error, and does not offer to skip the rule as unknown.
 
 use std::net::IpAddr;
 
@@ -36,7 +37,7 @@ pub(super) fn error(flag: &str, value: &str, wanted: &str) -> String {
     )
 }
 
-/// iptables also takes a name in DNS. A name in capitals, or one such as `x.x.x.x`, is a placeholder.
+/// Whether the text is an address or a DNS name, which iptables takes too. A name in capitals, or one such as `x.x.x.x`, is a placeholder.
 fn is_address_or_host(text: &str) -> bool {
     let name = text.split('/').next().unwrap_or_default();
     if name == "0" || name.parse::<IpAddr>().is_ok() {

@@ -1,4 +1,5 @@
-//! The files of ufw. They have the syntax of iptables, and lack the chains and policies that ufw creates at its start.
+//! Reads the files of ufw. They have the syntax of iptables, but lack the chains and policies that ufw creates at its start. This module
+//! generates these as text, and passes all parts to the reader for iptables.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,6 +15,7 @@ const FOLDER: &str = "/etc/ufw";
 /// Each built-in chain with ufw's default policy.
 const HOOKS: [(&str, &str); 3] = [("INPUT", "DROP"), ("OUTPUT", "ACCEPT"), ("FORWARD", "DROP")];
 
+/// The rules for IPv6 if `IPV6` is not `yes` in ufw's defaults.
 const CLOSED: &str = "*filter\n:INPUT DROP\n:OUTPUT DROP\n:FORWARD DROP\nCOMMIT\n";
 
 /// Reads `user.rules` or `user6.rules` with the files around it.
@@ -53,6 +55,7 @@ pub(super) fn read(system: &dyn System, named: Input, firewall: &mut Firewall) -
             }
             inputs.push(for_each_hook(|hook| format!("-A ufw{six}-before-{hook} -j ufw{six}-user-{hook}\n")));
         }
+
         for input in &inputs {
             iptables::add_file(system, input, &named, family, firewall)?;
         }
@@ -60,21 +63,24 @@ pub(super) fn read(system: &dyn System, named: Input, firewall: &mut Firewall) -
     Ok(())
 }
 
-/// The kernel does not have the comments of ufw.
+/// Copies the comments from ufw's files to the live rules with the same chain and conditions, because the kernel does not have them.
 pub(super) fn add_comments(system: &dyn System, live: &mut Firewall) -> Result<(), String> {
     if !live.has_chain("ufw-user-input") {
         return Ok(());
     }
+
     let (mut saved, mut commented) = (Firewall::default(), BTreeMap::new());
     let Some(input) = Input::find(system, &[Path::new(FOLDER).join("user.rules")])? else { return Ok(()) };
     if let Err(why) = read(system, input, &mut saved) {
         live.notes.insert(format!("Comments of ufw can be missing: {why}"));
     }
+
     for (name, chain) in saved.tables.into_iter().flat_map(|table| table.chains) {
         for rule in chain.rules.into_iter().filter(|rule| rule.comment.is_some()) {
             commented.entry((name.clone(), rule.conditions)).or_insert((rule.comment, rule.owner));
         }
     }
+
     for (name, chain) in live.tables.iter_mut().flat_map(|table| &mut table.chains) {
         for rule in &mut chain.rules {
             if let Some(found) = commented.remove(&(name.clone(), rule.conditions.clone())) {
@@ -85,7 +91,7 @@ pub(super) fn add_comments(system: &dyn System, live: &mut Firewall) -> Result<(
     Ok(())
 }
 
-/// Says so if a file of this host, or an assumption, replaces the one beside the named file.
+/// The first of `places` that exists. Adds a note if that is not the file beside the named one, or if `assumption` must replace it.
 fn find(
     system: &dyn System,
     places: &[PathBuf],
@@ -105,6 +111,7 @@ fn find(
     Ok(found)
 }
 
+/// The chains that ufw creates at its start, with the jumps to them and the default policies.
 fn frame(family: Family, defaults: &Input) -> Result<Input, String> {
     let ufw = family.select("ufw", "ufw6");
     let mut text = format!("*filter\n:{ufw}-logging-deny -\n:{ufw}-logging-allow -\n");
@@ -123,6 +130,7 @@ fn frame(family: Family, defaults: &Input) -> Result<Input, String> {
     Ok(Input::new("ufw", text + "COMMIT\n"))
 }
 
+/// The replacement for a missing `before.rules`, which admits responses and ping.
 fn usual_before(family: Family) -> Input {
     let (ufw, icmp) = family.select(("ufw", "icmp"), ("ufw6", "icmpv6"));
     for_each_hook(|hook| {
@@ -135,6 +143,7 @@ fn usual_before(family: Family) -> Input {
     })
 }
 
+/// A filter table with the lines that `rules` returns for `input`, `output` and `forward`.
 fn for_each_hook(rules: impl Fn(&str) -> String) -> Input {
     Input::new(
         "ufw",

@@ -1,4 +1,5 @@
-//! A zone of firewalld, as a script for nft.
+//! Turns the XML file of a firewalld zone into a script for nft, which the reader for nftables then reads. For example,
+//! `<port port="80" protocol="tcp"/>` becomes a rule with `tcp dport 80 accept`.
 //!
 //! The order within a zone is: negative priorities, denials, permissions, positive priorities, ICMP, and the target.
 
@@ -16,6 +17,7 @@ const SERVICES_MAX: usize = 64;
 /// Upper limit for the levels of elements. The parser needs stack for each.
 const LEVELS_MAX: usize = 32;
 
+/// The base chains, from which the packets go to the chains of a zone.
 const FRAME: &str = "add table inet zones
     add chain inet zones input { type filter hook input priority 10; policy drop; ct state established accept; ct status dnat accept; }
     add chain inet zones forward { type filter hook forward priority 10; policy drop; ct state established accept; ct status dnat accept; }
@@ -24,6 +26,7 @@ const FRAME: &str = "add table inet zones
 
 const HOOKS: [&str; 4] = ["input", "forward", "prerouting", "postrouting"];
 
+/// Writes the lines of one zone into the script.
 struct Zone<'a> {
     system: &'a dyn System,
     input: &'a Input,
@@ -36,6 +39,7 @@ struct Zone<'a> {
     line_starts: Vec<usize>,
 }
 
+/// The script for a zone. If the zone is only for some clients, the script also has the default zone for the others.
 pub(super) fn script(
     system: &dyn System,
     input: &Input,
@@ -64,7 +68,8 @@ pub(super) fn script(
     Ok(script)
 }
 
-/// The kernel has only the ports of the services. Without a response of firewalld, the rules get no names.
+/// Asks firewalld for the services in use, whose names become the comments of the live rules. The kernel has only their ports. If firewalld
+/// does not respond, the rules get no names.
 pub(super) fn name_live_ports(system: &dyn System, live: &mut Firewall) {
     if !live.has_chain("filter_INPUT") {
         return;
@@ -117,13 +122,14 @@ impl<'a> Zone<'a> {
         Zone { system, input, name, script, rules: Vec::new(), line_starts }
     }
 
-    /// Returns whether the zone is only for some clients.
+    /// Adds the chains and rules of the zone. Returns whether it is bound to interfaces or sources, and so is only for some clients.
     fn add(mut self, is_default: bool) -> Result<bool, String> {
         let document = parse(self.input, "zone")?;
         let zone = document.root_element();
         for hook in HOOKS {
             self.push(zone, format!("add chain inet zones {}_{hook}", self.name));
         }
+
         let mut is_bound = false;
         for node in zone.children().filter(Node::is_element) {
             let result = match node.tag_name().name() {
@@ -137,6 +143,7 @@ impl<'a> Zone<'a> {
             };
             result.map_err(|why| format!("{}: <{}>: {why}", self.place(node), node.tag_name().name()))?;
         }
+
         self.end(zone)?;
         self.rules.sort_by_key(|(priority, allows, _)| (*priority, *allows));
         self.script.extend(self.rules.drain(..).map(|(_, _, line)| line));
@@ -146,6 +153,7 @@ impl<'a> Zone<'a> {
         Ok(is_bound)
     }
 
+    /// Sends the packets of an `<interface>` or a `<source>` to this zone.
     fn bind(&mut self, node: Node<'_, '_>) -> Result<(), String> {
         let (from, to) = if node.has_tag_name("interface") {
             let name = attribute(node, "name")?.replace('+', "*");
@@ -160,6 +168,7 @@ impl<'a> Zone<'a> {
         Ok(())
     }
 
+    /// Adds the jumps from the base chains to this zone. `from` matches the packets from the zone, and `to` those that go to it.
     fn dispatch(&mut self, node: Node<'_, '_>, from: &str, to: &str) {
         for hook in HOOKS {
             let matches = if hook == "postrouting" { to } else { from };
@@ -167,6 +176,7 @@ impl<'a> Zone<'a> {
         }
     }
 
+    /// Adds the last rules, which carry out the zone's target.
     fn end(&mut self, zone: Node<'_, '_>) -> Result<(), String> {
         let is_inverted = zone.children().any(|node| node.has_tag_name("icmp-block-inversion"));
         let (icmp, rest) = match zone.attribute("target").unwrap_or("default") {
@@ -181,9 +191,11 @@ impl<'a> Zone<'a> {
                 ));
             }
         };
+
         if icmp != rest {
             self.rule(zone, "input", i32::MAX - 1, format!("meta l4proto {{ 1, 58 }} {icmp}"));
         }
+
         self.rule(zone, "input", i32::MAX, rest.to_owned());
         self.rule(zone, "forward", i32::MAX, rest.to_owned());
         Ok(())
@@ -195,10 +207,12 @@ impl<'a> Zone<'a> {
             .unwrap_or("0")
             .parse()
             .map_err(|_| "its priority is no valid number")?;
+
         let (mut matches, mut action, mut element) = (String::new(), "continue".to_owned(), None);
         if rule.has_attribute("family") {
             matches = format!("meta nfproto {} ", attribute(rule, "family")?);
         }
+
         for node in rule.children().filter(Node::is_element) {
             match node.tag_name().name() {
                 "source" => matches += &self.address(node, "saddr")?,
@@ -209,6 +223,7 @@ impl<'a> Zone<'a> {
                 other => return Err(unknown(other)),
             }
         }
+
         match element {
             Some(element) => self.element(element, &matches, priority.into(), &action)?,
             None => self.rule(rule, "input", priority.into(), format!("{matches}{action}")),
@@ -216,6 +231,7 @@ impl<'a> Zone<'a> {
         Ok(())
     }
 
+    /// Adds the rules for an element such as `<service>` or `<port>`. Inside a rich rule, `matches` and `action` come from that rule.
     fn element(
         &mut self,
         node: Node<'_, '_>,
@@ -259,6 +275,7 @@ impl<'a> Zone<'a> {
             }
             _ => vec![port(node)?],
         };
+
         for alternative in alternatives {
             let (ipv4, ipv6) = (alternative.starts_with("ip "), alternative.starts_with("ip6 "));
             if !(ipv4 && is_ipv6 || ipv6 && matches.contains("nfproto ipv4")) {
@@ -268,6 +285,7 @@ impl<'a> Zone<'a> {
         Ok(())
     }
 
+    /// The match of nft for an element with an address, an ipset or a MAC address. `field` is `saddr` or `daddr`.
     fn address(&mut self, node: Node<'_, '_>, field: &str) -> Result<String, String> {
         let is_negated =
             node.attribute("invert").is_some_and(|value| ["true", "yes"].contains(&&*value.to_lowercase()));
@@ -283,7 +301,7 @@ impl<'a> Zone<'a> {
         Ok(format!("{header} {field} {} {value} ", if is_negated { "!=" } else { "==" }))
     }
 
-    /// Returns the header that has such addresses.
+    /// Adds an ipset of firewalld to the script, once. Returns the header that has such addresses: `ip` or `ip6`.
     fn declare_set(&mut self, user: Node<'_, '_>, name: &str) -> Result<&'static str, String> {
         let input = find(self.system, self.input, "ipsets", name)?;
         let document = parse(&input, "ipset")?;
@@ -325,7 +343,7 @@ impl<'a> Zone<'a> {
     }
 }
 
-/// A match for each port and destination.
+/// The matches of nft for a service of firewalld: one for each port and destination.
 fn matches_of_service(system: &dyn System, zone: &Input, name: &str) -> Result<Vec<String>, String> {
     let (mut pending, mut alternatives) = (vec![name.to_owned()], Vec::new());
     for _ in 0..SERVICES_MAX {
@@ -376,6 +394,7 @@ fn parse<'a>(input: &'a Input, root: &str) -> Result<Document<'a>, String> {
             return Err(format!("{path} has more than {LEVELS_MAX} levels of elements"));
         }
     }
+
     let document = Document::parse(input.text.trim_start())
         .map_err(|error| format!("{path} is no valid XML: {error}"))?;
     if document.root_element().has_tag_name(root) {
@@ -424,7 +443,7 @@ fn attribute<'a>(node: Node<'a, '_>, name: &str) -> Result<&'a str, String> {
     plain(node.attribute(name).ok_or_else(|| format!("the attribute {name} is missing"))?)
 }
 
-/// A value must stay one word of the script.
+/// Checks that a value stays one word of the script, so that it cannot add commands.
 fn plain(text: &str) -> Result<&str, String> {
     let word = text.trim();
     let is_plain = word.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.:/+*".contains(letter));

@@ -12,7 +12,7 @@ use crate::model::firewall::{Origin, Rule, Table, Target};
 const SPECIAL_LETTERS: &str = r"\.*[]^$/";
 
 /// The rules of the user that deny packets, each with its chain.
-pub(super) fn of(table: &Table) -> impl Iterator<Item = (&str, &Rule)> {
+pub(super) fn denying_rules(table: &Table) -> impl Iterator<Item = (&str, &Rule)> {
     rules(table).filter(|(_, rule)| rule.owner.is_none() && matches!(rule.target, Target::Deny { .. }))
 }
 
@@ -46,7 +46,7 @@ pub(super) fn nft_script(table: &Table, converted: &BTreeSet<Origin>) -> String 
 }
 
 fn removed<'a>(table: &'a Table, converted: &BTreeSet<Origin>) -> impl Iterator<Item = (&'a str, &'a Rule)> {
-    of(table).chain(rules(table).filter(|(_, rule)| converted.contains(&*rule.origin)))
+    denying_rules(table).chain(rules(table).filter(|(_, rule)| converted.contains(&*rule.origin)))
 }
 
 fn rules(table: &Table) -> impl Iterator<Item = (&str, &Rule)> {

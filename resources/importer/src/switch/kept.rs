@@ -1,4 +1,5 @@
-//! The rules that we do not replace: SNAT, marks and the like. They become scripts that load on their own.
+//! Saves the rules that the import does not replace, because they change packets and do not filter them: SNAT, marks and the like. They
+//! become scripts that load without the old firewall, and that deny nothing.
 
 use std::collections::BTreeSet;
 
@@ -13,12 +14,13 @@ pub(super) const SUFFIX: &str = "_kept";
 /// The NAT rules that have become commands.
 type Converted = BTreeSet<Origin>;
 
-/// The input for `iptables-restore --noflush`. Empty if the table has no such rules.
+/// The kept rules of a table, as input for `iptables-restore --noflush`. Empty if the table has none.
 pub(super) fn of_iptables(table: &Table, converted: &Converted) -> String {
     let chains = modifying_chains(&[table], converted);
     if chains.is_empty() {
         return String::new();
     }
+
     let (mut declarations, mut rules) = (String::new(), String::new());
     for (name, chain) in table.chains.iter().filter(|(name, _)| chains.contains(name.as_str())) {
         if chain.base.is_none() {
@@ -33,7 +35,8 @@ pub(super) fn of_iptables(table: &Table, converted: &Converted) -> String {
                 {
                     chains.contains(to.as_str())
                 }
-                // Before the chains of fail2ban, it would end their effect.
+
+                // An ACCEPT in the filter table could come before the chains of fail2ban, and end their effect.
                 Target::Accept => table.name != "filter",
                 Target::Deny { .. } | Target::Continue => false,
                 _ => true,
@@ -46,20 +49,23 @@ pub(super) fn of_iptables(table: &Table, converted: &Converted) -> String {
     format!("*{}\n{declarations}{rules}COMMIT\n", table.name)
 }
 
-/// A table for `nft -f`, from the parts of one table for both IP versions. Empty if it has no such rules.
+/// The kept rules of a table, as a new table for `nft -f`. Empty if it has none. `parts` has the table once for each IP version, and
+/// `listing` is its text, which is copied without the other rules.
 pub(super) fn of_nft(parts: &[&Table], listing: &str, converted: &Converted) -> String {
     let (name, modifying) = (parts[0].name.trim_end_matches(SUFFIX), modifying_chains(parts, converted));
+
+    // A table such as `bridge filter` has no chains in the model, and is kept as a whole.
     let is_below_ip = parts[0].chains.is_empty();
     if modifying.is_empty() && !is_below_ip {
         return String::new();
     }
     let rules = || parts.iter().flat_map(|table| table.rules());
-    let ends = |rule: &&Rule| {
+    let is_left_out = |rule: &&Rule| {
         rule.owner.is_some()
             || converted.contains(&*rule.origin)
             || (matches!(rule.target, Target::Deny { .. }) && !rule.origin.text.contains("vmap"))
     };
-    let omitted: BTreeSet<u64> = rules().filter(ends).filter_map(|rule| rule.handle).collect();
+    let omitted: BTreeSet<u64> = rules().filter(is_left_out).filter_map(|rule| rule.handle).collect();
 
     let (mut body, mut chain) = (String::new(), None);
     for line in listing.lines().skip(1) {
@@ -94,7 +100,7 @@ fn without_drops(line: &str) -> String {
     parts.join("\"")
 }
 
-/// The chains from which a packet can reach such a rule.
+/// The chains from which a packet can reach a rule that is kept. The search repeats until it finds no further chain that jumps to one of them.
 fn modifying_chains<'a>(parts: &[&'a Table], converted: &Converted) -> BTreeSet<&'a str> {
     let mut found = BTreeSet::new();
     loop {

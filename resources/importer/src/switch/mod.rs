@@ -1,4 +1,4 @@
-//! The steps that switch the other firewall off, and the files that they use.
+//! Writes the shell commands with which the user switches the other firewall off after an import, and the files that they use.
 //!
 //! The usual ways do harm. A flush keeps the policy DROP and empties Docker's chains, ufw empties its chains before it changes its
 //! policies, and firewalld flushes the iptables rules of all programs when it stops. So one transaction removes only the rules that deny.
@@ -46,6 +46,7 @@ pub struct Switch {
     pub steps: Vec<ShellLine>,
     /// The command in `nat` that loads the rules of nftables.
     nat_of_nft: Option<String>,
+    /// The folder of the files.
     folder: PathBuf,
     /// The NAT rules that have become commands.
     converted: BTreeSet<Origin>,
@@ -106,11 +107,14 @@ impl Switch {
                 "A normal stop would flush the rules of Docker and fail2ban.",
             );
         }
+
         let has_own_iptables = self.open_iptables(firewall);
         self.delete_tables(firewall);
         if firewall.has_chain("ufw-user-input") {
             self.disable_ufw(firewall, system)?;
         }
+
+        // Keep the old rules from returning at the next boot.
         let count = self.steps.len();
         for (file, unit) in SAVED_RULES {
             if Input::find(system, &[file])?.is_some()
@@ -119,17 +123,20 @@ impl Switch {
                 self.step(format!("systemctl disable {unit}"));
             }
         }
+
         if has_own_iptables && self.steps.len() == count {
             self.comment("If a script or a unit loads the rules of iptables at boot, remove it.");
         }
         if firewall.has_chain("sshguard") {
             self.comment("The jump to the chain of sshguard ends at the next boot. Change its BACKEND to sshg-fw-nft-sets.");
         }
+
         if (has_firewalld || firewall.has_chain("ufw-user-input"))
             && Input::find(system, &["/etc/fail2ban/jail.conf"])?.is_some()
         {
             self.comment("If the banaction of fail2ban is ufw or firewallcmd, change it to appliance, and restart fail2ban.");
         }
+
         self.commented_step(
             Message::default().ctl("import --steps"),
             "The check: it must say that no other firewall is in force.",
@@ -137,6 +144,7 @@ impl Switch {
         Ok(())
     }
 
+    /// Adds a systemd unit that loads the saved NAT rules at boot.
     fn keep_nat(&mut self) {
         if !self.nat.is_empty() {
             let commands: String = self.nat.iter().map(|command| format!("ExecStart={command}\n")).collect();
@@ -157,10 +165,10 @@ impl Switch {
         }
     }
 
-    /// firewalld and many scripts switch forwarding on, so a file must do that at the next boot.
+    /// Adds a sysctl file that switches forwarding on at the next boot, because firewalld and many scripts have done that so far.
     ///
-    /// Docker sets its policy only if it finds forwarding off, so a host with that policy gets no such file. But the user's exceptions
-    /// from the policy end with the old firewall. Their connections need the file, which is safe if our rules close forwarding.
+    /// Docker sets the policy DROP in FORWARD only if it finds forwarding off, so a host with that policy gets no such file. But the user's
+    /// exceptions from the policy end with the old firewall. Their connections need the file, which is safe if our rules close forwarding.
     fn keep_forwarding(&mut self, firewall: &Firewall, network: &HostNetwork, scope: &Scope) {
         if !network.forwards_ipv4 {
             return;
@@ -190,7 +198,7 @@ impl Switch {
         }
     }
 
-    /// Returns whether some of the rules do not come from ufw.
+    /// Adds the steps that remove the denials from the tables of iptables. Returns whether some of them do not come from ufw.
     fn open_iptables(&mut self, firewall: &Firewall) -> bool {
         let has_ufw = firewall.has_chain("ufw-user-input");
 
@@ -212,15 +220,16 @@ impl Switch {
                 let load = self.add_script("off", "nft", &script);
                 self.step(load);
             }
-            has_own |= !has_ufw || denials::of(table).any(|(chain, _)| !chain.starts_with("ufw"));
+            has_own |= !has_ufw || denials::denying_rules(table).any(|(chain, _)| !chain.starts_with("ufw"));
         }
         has_own
     }
 
+    /// Adds the steps that delete the replaced tables of nftables. If another program has rules in a table, only the user's base chains go.
     fn delete_tables(&mut self, firewall: &Firewall) {
         let is_of_nft = |(_, rule): (&str, &Rule)| !rule.origin.text.starts_with("-A ");
         let mut shared = firewall.tables.iter().filter(|table| matches!(table.backend, Backend::Shared(_)));
-        let mut has_own = shared.any(|table| denials::of(table).any(is_of_nft));
+        let mut has_own = shared.any(|table| denials::denying_rules(table).any(is_of_nft));
 
         for table in firewall.tables.iter().filter(|table| is_replaced(firewall, table)) {
             let name = &table.name;
@@ -238,6 +247,7 @@ impl Switch {
             self.step(format!("nft {}", quoted(&commands.join("; "))));
             has_own |= !name.contains("firewalld");
         }
+
         if has_own {
             self.commented_step(
                 "systemctl disable nftables",
@@ -275,7 +285,8 @@ impl Switch {
         Ok(())
     }
 
-    /// ufw's chains for forwarded packets stay until the next boot, because they let its routes pass Docker's policy.
+    /// Disables ufw without `ufw disable`. Its chains for forwarded packets stay until the next boot, because they let its routes pass
+    /// Docker's policy.
     fn disable_ufw_beside_docker(&mut self, firewall: &Firewall) {
         self.commented_step(
             "sed -i 's/^ENABLED=.*/ENABLED=no/' /etc/ufw/ufw.conf",
@@ -309,7 +320,7 @@ impl Switch {
         }
     }
 
-    /// Returns the command that loads the script.
+    /// Appends to the script `NAME.PROGRAM`, and returns the command that loads it.
     fn add_script(&mut self, name: &str, program: &str, text: &str) -> String {
         let path = self.add_file(&format!("{name}.{program}"), text);
         if program == "nft" {

@@ -40,7 +40,10 @@ impl fmt::Display for BypassedPort {
 }
 
 impl BypassedPorts {
-    /// Adds the ports that the `actual` decisions for the route of one DNAT rule allow against the `intended` ones for the host.
+    /// Adds the published ports of one DNAT rule that are open against the user's intention.
+    ///
+    /// `actual` has the decisions that the packets really get. `intended` has those that they would get if the host itself listened on the
+    /// port. `opened_on_purpose` has the user's own rules that allow forwarding them.
     pub(super) fn add(
         &mut self,
         publisher: &'static str,
@@ -56,7 +59,8 @@ impl BypassedPorts {
             for for_host in intended.overlapping(&decision.packets) {
                 let Some(common) = for_host.within(&decision.packets) else { continue };
 
-                // A rule against some addresses says nothing about a port.
+                // A denial is meant for this port if it names the port, or if it is the default and the user has made no exception. A rule
+                // against some addresses says nothing about a port.
                 let names = |field| !for_host.packets[field].covers(&all[field]);
                 let is_default = for_host.kind != Kind::Explicit && !names(Field::Source);
                 let is_meant =

@@ -1,6 +1,8 @@
-//! Turns decisions into `allow` and `deny`, where these mean the same.
+//! Turns decisions into the commands `allow` and `deny`, where these mean the same.
 //!
-//! A packet meets the `deny` rules, then the ordered policy, then the `allow` rules with a limit, and then the others.
+//! In a list of decisions the first match wins, but commands have a fixed precedence. A packet meets the `deny` rules, then the ordered
+//! policy, then the `allow` rules with a limit, and then the other `allow` rules. So "allow 10.0.0.7, then deny 10.0.0.0/24" cannot be two
+//! commands. Such decisions are left for the ordered policy.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -23,14 +25,17 @@ use crate::model::packets::{Field, Packets};
 /// Each command is an object, and one revision has at most 10,000. So longer lists stay in ordered policies.
 const COMMANDS_MAX: usize = 5_000;
 
-/// The rules so far. Those that differ only in the addresses at the other end are one command.
+/// The commands that were collected so far. Decisions that differ only in their peers are one command. The peers are the destinations of an
+/// outgoing rule, and the sources of any other.
 #[derive(Clone, Default)]
 pub(super) struct Commands {
+    /// The position of each key in `all`.
     positions: BTreeMap<Key, usize>,
-    /// Each with the other ends for both IP versions.
+    /// Each command with the addresses of its peers, for both IP versions.
     all: Vec<(Key, [Vec<Ranges>; 2])>,
 }
 
+/// All of a command except its peers.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Key {
     direction: Direction,
@@ -44,7 +49,7 @@ struct Key {
 }
 
 impl Commands {
-    /// Returns the decisions that need the ordered policy.
+    /// Adds the decisions that can be commands, and returns the others, which need the ordered policy.
     pub(super) fn take(
         &mut self,
         decisions: Vec<Decision>,
@@ -54,7 +59,8 @@ impl Commands {
     ) -> Vec<Decision> {
         let Route { family, direction, .. } = *route;
         let mut earlier = Decisions::from_iter(decisions.clone());
-        // The later decisions that a packet would meet before an `allow`, or in any order with it.
+
+        // The list is read from its end. `overriding` has the later decisions that would not lose against a plain `allow` command.
         let (mut overriding, mut ordered, mut taken) = (Decisions::default(), Vec::new(), Vec::new());
         while let Some(decision) = earlier.pop() {
             let needs_order = if decision.denies() {
@@ -62,6 +68,7 @@ impl Commands {
             } else {
                 overriding.overlapping(&decision.packets).any(|later| later.verdict != decision.verdict)
             };
+
             let is_of_nat =
                 decision.verdict == Verdict::ALLOW && nat.admits(direction, family, &decision.packets);
             let is_command = !needs_order && (is_of_nat || has_flags(&decision.packets, route));
@@ -70,6 +77,8 @@ impl Commands {
             }
             if is_command { taken.push(decision) } else { ordered.push(decision) }
         }
+
+        // A port forward or a masquerading allows its own connections.
         taken.retain(|decision| {
             decision.verdict != Verdict::ALLOW || !nat.admits(direction, family, &decision.packets)
         });
@@ -129,7 +138,8 @@ impl Commands {
         }
     }
 
-    /// `service_names` has the comments for the ports of rules that have none.
+    /// Adds the commands to the batch. `service_names` has the names of firewalld's services by port, which become the comments of rules that
+    /// have none.
     pub(super) fn write(
         self,
         service_names: &BTreeMap<String, String>,
@@ -182,7 +192,8 @@ impl Commands {
     }
 }
 
-/// Whether a command can name these packets. With an address at its own end, it would be for all protected hosts.
+/// Whether the flags of `allow` and `deny` can name exactly these packets. They cannot name a source port. Nor can they name an address of
+/// the host itself, because such a command would apply to all protected hosts.
 pub(super) fn has_flags(packets: &Packets, route: &Route<'_>) -> bool {
     let Route { family, direction, packets: ref all, .. } = *route;
     let unnamed: &[Field] = match direction {
@@ -191,6 +202,7 @@ pub(super) fn has_flags(packets: &Packets, route: &Route<'_>) -> bool {
         Direction::Outgoing => &[Field::SourcePort, Field::Source],
         Direction::Forwarded => &[Field::SourcePort],
     };
+
     unnamed.iter().all(|field| packets[*field] == all[*field])
         && [Field::Source, Field::Destination].into_iter().all(|field| !is_negation(family, &packets[field]))
         && [Field::Arriving, Field::Leaving]
@@ -206,6 +218,7 @@ fn is_for_groups(packets: &Packets, route: &Route<'_>) -> bool {
         && multicast(route.family).covers(&packets[Field::Destination])
 }
 
+/// The values of `--from` or `--to` for these addresses: networks and the names of lists.
 fn words(family: Family, sets: &[Ranges], lists: &mut Lists) -> Vec<String> {
     let (named, unnamed): (Vec<&Ranges>, _) = sets.iter().partition(|set| set.name().is_some());
     let mut words = Vec::new();

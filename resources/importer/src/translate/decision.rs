@@ -1,4 +1,5 @@
-//! A rule without jumps, and a list of them in which the first match wins.
+//! The form in which the translation handles rules. A [`Decision`] is a set of packets with a verdict, such as "allow TCP from 10.0.0.0/24 to
+//! port 80". It has no jumps. In a list of decisions, the first match wins.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -8,10 +9,10 @@ use appliance_resources::rule::options::Limit;
 use crate::model::firewall::{Origin, Translation};
 use crate::model::packets::{Field, Packets};
 
-/// The fields by which a list finds its decisions.
+/// The fields by which [`Decisions`] indexes its list.
 const INDEXED: [Field; 3] = [Field::Port, Field::Source, Field::Destination];
 
-/// With more parts, a search for several decisions that cover another one gives up.
+/// Upper limit for the parts into which [`Decisions::covers`] splits a set of packets. Beyond it, the search can miss a cover.
 const PARTS_MAX: usize = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,16 +26,19 @@ pub(super) enum Direction {
 pub(super) struct Decision {
     pub(super) packets: Packets,
     pub(super) verdict: Verdict,
+    /// The rule of the other firewall from which the decision comes.
     pub(super) origin: Rc<Origin>,
     pub(super) comment: Option<Rc<str>>,
-    /// A rule on the way that is not understood, so that only some of the packets may get the verdict.
+    /// A rule on the way to the verdict that the import does not understand, such as one with `-m time`. With such a *doubt*, it is not known
+    /// which of the packets get the verdict.
     pub(super) doubt: Option<Rc<Origin>>,
     pub(super) kind: Kind,
 }
 
-/// Only `Allow` and `Deny` are left after a base chain that filters.
+/// What happens to the packets. The final decisions of the filter have only `Allow` and `Deny`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Verdict {
+    /// With a limit, only the packets within the limit are allowed.
     Allow(Option<Limit>),
     Deny {
         rejects: bool,
@@ -44,16 +48,17 @@ pub(super) enum Verdict {
     /// The packets leave their chain. With a limit, only those within the limit do.
     Return(Option<Limit>),
     Translate(Translation),
-    /// With `Some`, to a fixed source.
+    /// Masquerading, or with `Some` SNAT to a fixed source.
     Masquerade(Option<u128>),
     Unknown,
 }
 
+/// Why a decision exists. That decides whether the translation may omit or reshape it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     /// The rule with the verdict names ports or addresses, so a person has meant these packets.
     Explicit,
-    /// The end of a chain.
+    /// The decision takes what the earlier rules have left, as the policy of a chain or a final `-j REJECT` does.
     Remainder,
     /// A rule of a program such as Docker.
     Owned(&'static str),
@@ -65,7 +70,7 @@ pub(super) enum Kind {
 #[derive(Default)]
 pub(super) struct Decisions {
     all: Vec<Decision>,
-    /// For each indexed field: the positions by [`key`].
+    /// For each field of [`INDEXED`]: the positions in `all`, by the [`key`] of their packets.
     positions: [BTreeMap<Option<u128>, Vec<usize>>; 3],
 }
 
@@ -73,7 +78,7 @@ impl Verdict {
     pub(super) const ALLOW: Verdict = Verdict::Allow(None);
     pub(super) const DROP: Verdict = Verdict::Deny { rejects: false };
 
-    /// Whether the same packets pass.
+    /// Whether the same packets pass with both verdicts. A drop is like a reject.
     pub(super) fn is_like(self, other: Verdict) -> bool {
         self == other || matches!((self, other), (Verdict::Deny { .. }, Verdict::Deny { .. }))
     }
@@ -107,10 +112,12 @@ impl Decision {
         matches!(self.verdict, Verdict::Return(_))
     }
 
+    /// The same decision for other packets.
     pub(super) fn with(&self, packets: Packets) -> Decision {
         Decision { packets, ..self.clone() }
     }
 
+    /// The part of this decision that is about `packets`, if there is one.
     pub(super) fn within(&self, packets: &Packets) -> Option<Decision> {
         Some(self.with(self.packets.and(packets)?))
     }
@@ -132,11 +139,12 @@ impl Decisions {
         Some(decision)
     }
 
-    /// Those that have some of the packets, in their order.
+    /// The decisions that match some of the packets, in their order.
     pub(super) fn overlapping<'a>(
         &'a self,
         packets: &'a Packets,
     ) -> impl DoubleEndedIterator<Item = &'a Decision> {
+        // In each index, only the decisions with the same key or without a key can overlap. The index with the fewest of them is used.
         let lists = INDEXED.into_iter().zip(&self.positions).filter_map(|(field, positions)| {
             let keys = [Some(key(packets, field)?), None];
             Some(keys.map(|key| positions.get(&key).map_or(&[][..], Vec::as_slice)))
@@ -145,6 +153,7 @@ impl Decisions {
             Some(shortest) => shortest.concat(),
             None => (0..self.all.len()).collect(),
         };
+
         candidates.sort();
         candidates
             .into_iter()
@@ -152,7 +161,7 @@ impl Decisions {
             .filter(|decision| decision.packets.overlaps(packets))
     }
 
-    /// Whether they certainly decide about all of the packets. It can be false although they do.
+    /// Whether the decisions certainly allow or deny all of the packets. For complicated sets, the result can be false although they do.
     pub(super) fn covers(&self, packets: &Packets) -> bool {
         let mut left = vec![packets.clone()];
         let is_final =
@@ -170,7 +179,7 @@ impl Decisions {
         false
     }
 
-    /// For a list that is built from its end: the decisions that these packets can reach.
+    /// The decisions that these packets can reach, for a list that was pushed in reverse order.
     pub(super) fn following<'a>(&'a self, packets: &'a Packets) -> Vec<&'a Decision> {
         reached(self.overlapping(packets).rev(), packets)
     }
@@ -192,7 +201,7 @@ impl FromIterator<Decision> for Decisions {
     }
 }
 
-/// The decisions up to the first one that has all of the packets.
+/// The decisions that `packets` can reach: those up to the first one that decides about all of them.
 pub(super) fn reached<'a>(
     overlapping: impl Iterator<Item = &'a Decision>,
     packets: &Packets,
@@ -207,7 +216,8 @@ pub(super) fn reached<'a>(
     reached
 }
 
-/// The only port, or the block of 256 addresses that has all. Packets with different keys do not overlap.
+/// The key of the packets in the index of a field: their only port, or the block of 256 addresses that contains all their addresses. It is
+/// `None` if the values are spread wider. Packets with different keys do not overlap.
 fn key(packets: &Packets, field: Field) -> Option<u128> {
     let (first, last) = packets[field].bounds()?;
     let shift = if field == Field::Port { 0 } else { 8 };

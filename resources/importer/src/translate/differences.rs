@@ -1,4 +1,5 @@
-//! Where the import differs from the other firewall on purpose. Each difference leaves a note.
+//! The places where the imported rules differ from the other firewall on purpose, and the notes that tell the user about them. For example,
+//! ufw's rule for mDNS is left out if nothing listens on its port.
 
 use appliance_resources::Message;
 use appliance_resources::address::Ranges;
@@ -16,10 +17,10 @@ use crate::model::firewall::{Firewall, Phase};
 use crate::model::interfaces;
 use crate::model::packets::Field;
 
-/// ufw admits these on each host.
+/// The multicast services that ufw admits on every host, with their UDP ports.
 const MULTICAST_SERVICES: [(&str, u16); 2] = [("mDNS", 5353), ("SSDP", 1900)];
 
-/// Changes the decisions of a route, and notes what a protected host does otherwise.
+/// Makes the intended changes to the decisions of a route, and notes where a protected host behaves differently.
 pub(super) fn apply(
     firewall: &Firewall,
     route: &Route<'_>,
@@ -42,6 +43,7 @@ pub(super) fn apply(
         }
         Direction::Forwarded => {}
     }
+
     omit_dhcp(route, decisions);
     if decisions.iter().any(|decision| matches!(decision.verdict, Verdict::Allow(Some(_)))) {
         findings.note(
@@ -49,15 +51,19 @@ pub(super) fn apply(
              the others.",
         );
     }
+
     // Docker admits the responses only at its bridges, which is enough for its connections.
     if route.direction == Direction::Forwarded && firewall.has_chain("DOCKER") {
         return Ok(());
     }
+
+    // A protected host admits all responses, so it matters whether the other firewall denies some.
     let responses = hooks::decide(
         firewall,
         &Route { phase: Phase::Response, ..route.clone() },
         &mut Findings::default(),
     )?;
+
     if let Some(denial) = responses.iter().find(|decision| decision.denies())
         && decisions.iter().any(Decision::allows)
     {
@@ -100,6 +106,7 @@ pub(super) fn general(firewall: &Firewall, host: &Host) -> Vec<Message> {
     notes
 }
 
+/// Notes which programs, such as Docker, keep rules of their own.
 pub(super) fn note_owners(firewall: &Firewall, findings: &mut Findings) {
     for owner in firewall.rules().filter_map(|rule| rule.owner) {
         findings.note(format!("The rules of {owner} stay with it, so what they deny is not imported."));
@@ -109,6 +116,7 @@ pub(super) fn note_owners(firewall: &Firewall, findings: &mut Findings) {
     }
 }
 
+/// Leaves out the rules for the DHCP client, which is always open on a protected host.
 fn omit_dhcp(route: &Route<'_>, decisions: &mut Vec<Decision>) {
     for dhcp in DHCP.iter().filter(|dhcp| dhcp.family == route.family) {
         let mut packets = route.packets.with_port(UDP, dhcp.destination);
@@ -121,6 +129,7 @@ fn omit_dhcp(route: &Route<'_>, decisions: &mut Vec<Decision>) {
     }
 }
 
+/// Leaves out ufw's rules for the multicast services that the host does not run.
 fn omit_unused_multicast(route: &Route<'_>, decisions: &mut Vec<Decision>, findings: &mut Findings) {
     let Some(used) = &route.host.udp_ports else { return };
     for (name, port) in MULTICAST_SERVICES.into_iter().filter(|(_, port)| !used.contains(port)) {
@@ -137,7 +146,8 @@ fn omit_unused_multicast(route: &Route<'_>, decisions: &mut Vec<Decision>, findi
     }
 }
 
-/// Docker gives each new network a bridge with a random name, and admits it in its own rules.
+/// If forwarding is closed, allows it from the bridges that Docker creates later. Docker gives each new network a bridge `br-…` with a random
+/// name, and admits it in its own rules.
 fn admit_later_networks(route: &Route<'_>, decisions: &mut Vec<Decision>, findings: &mut Findings) {
     if !decisions.last().is_some_and(Decision::denies) {
         return;
@@ -145,6 +155,8 @@ fn admit_later_networks(route: &Route<'_>, decisions: &mut Vec<Decision>, findin
 
     let network = &route.host.network;
     let mut packets = route.packets.with(Field::Arriving, interfaces::matching("br-*"));
+
+    // If another bridge has such a name, `br-*` would open it too. The rule is then limited to Docker's present addresses.
     if network.interfaces.keys().any(|name| name.starts_with("br-") && !network.has_containers(name)) {
         findings.note("Each network that Docker creates later needs `allow any --forward --on BRIDGE`.");
 

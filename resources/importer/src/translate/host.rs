@@ -1,4 +1,5 @@
-//! What the translation needs to know beside the rules, and what it has to tell.
+//! What the translation reads and writes beside the rules: [`Host`] has the facts about the host and the user's options, and [`Findings`]
+//! collects what the user must be told.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -44,6 +45,7 @@ impl Host {
     }
 }
 
+/// What the translation has to report. All its steps add to one value.
 #[derive(Default)]
 pub(super) struct Findings {
     /// The differences between the two firewalls, each once and in the order of their texts.
@@ -51,6 +53,7 @@ pub(super) struct Findings {
     /// The rules that are not understood, and can change a verdict.
     pub(super) unknown: BTreeSet<Rc<Origin>>,
     pub(super) bypassed: BypassedPorts,
+    /// The number of rules that the firewall has expanded to so far.
     expanded: usize,
 }
 
@@ -65,7 +68,7 @@ impl Findings {
         self.note(Message::from(start).shell(rule.to_string()));
     }
 
-    /// Counts the rules that `origin` expands to.
+    /// Counts the rules that `origin` expands to. Fails if the total exceeds [`EXPANDED_MAX`].
     pub(super) fn count(&mut self, rules: usize, origin: &Origin) -> Result<(), String> {
         self.expanded += rules;
         if self.expanded > EXPANDED_MAX {

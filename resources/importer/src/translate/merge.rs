@@ -1,10 +1,12 @@
-//! Joins neighbouring decisions that differ in one field. Different ports stay apart, as in our commands.
+//! Shortens a list of decisions by joining neighbours that differ in one field. For example, "allow 80/tcp from A" and "allow 80/tcp from B"
+//! become "allow 80/tcp from A and B". Different ports stay apart, as in our commands.
 
 use appliance_resources::address::Ranges;
 
 use super::decision::Decision;
 use crate::model::packets::{Field, WITH_PORTS};
 
+/// Joins the decisions for one field after the other. Each packet keeps its verdict.
 pub(super) fn neighbours(mut decisions: Vec<Decision>) -> Vec<Decision> {
     for field in [Field::Protocol, Field::Leaving, Field::Arriving, Field::Source, Field::Destination] {
         let join = |run: &[Decision]| match run {
@@ -18,7 +20,7 @@ pub(super) fn neighbours(mut decisions: Vec<Decision>) -> Vec<Decision> {
 }
 
 fn differ_only_in(field: Field, one: &Decision, other: &Decision) -> bool {
-    // A set keeps its name, and ping has its own default.
+    // A named set stays apart so that it keeps its name. Ping stays apart because a protected host has another default for it.
     let can_join = |values: &Ranges| {
         if field == Field::Protocol { Ranges::of(WITH_PORTS).covers(values) } else { values.name().is_none() }
     };

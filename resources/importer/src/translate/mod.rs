@@ -1,12 +1,16 @@
-//! From tables and chains to `protect` with its rules. Each direction and IP version is translated on its own.
+//! Translates the tables and chains of another firewall into `protect` with its rules.
 //!
-//! 1. [`walk`] flattens a base chain for the packets of a [`route`], of which [`conditions`] finds those that a rule matches.
-//!    [`hooks`] combines the chains into one list of [`decision`]s.
-//! 2. [`published`] adds those for DNAT, and finds the [`bypassed`] ports. [`differences`] makes the intended changes.
-//! 3. [`blocks`] and [`ssh`] take out what comes before all our rules, and [`simplify`] what changes nothing. It lets
-//!    [`narrow`] reduce the end of a zone to the packets that a later rule would allow.
+//! The steps work on lists of [`decision`]s: sets of packets with a verdict, of which the first match wins. There is one list for each
+//! direction and IP version.
+//!
+//! 1. [`walk`] flattens one base chain into such a list, for the packets of a [`route`]. [`conditions`] finds the packets that a rule
+//!    matches, and [`hooks`] combines the lists of all chains on the way.
+//! 2. [`published`] adds the decisions for the ports that DNAT publishes, and finds the [`bypassed`] ones. [`differences`] makes the changes
+//!    that the import intends, such as leaving out the rules for DHCP.
+//! 3. [`blocks`] and [`ssh`] take out what becomes a block or an option of `protect`. [`simplify`] and [`narrow`] remove what the defaults of
+//!    a protected host do anyway.
 //! 4. [`nat`] converts the NAT rules that our commands can express.
-//! 5. [`commands`] takes what needs no order, and the rest is [`ordered`].
+//! 5. [`commands`] turns the decisions whose order does not matter into `allow` and `deny`. The others become an [`ordered`] policy.
 
 mod blocks;
 mod bypassed;
@@ -65,7 +69,7 @@ pub struct Import {
     pub filters_incoming: bool,
 }
 
-/// Fails if a rule is not understood and can change a verdict.
+/// Translates a firewall. Fails if a rule is not understood and can change a verdict.
 pub fn translate(firewall: &Firewall, host: &Host) -> Result<Import, String> {
     translate_with(firewall, host, refuse_unknown)
 }
@@ -75,6 +79,7 @@ pub fn convertible_nat(firewall: &Firewall, host: &Host) -> Vec<ConvertedNat> {
     translate_with(firewall, host, |_| Ok(())).map(|import| import.nat).unwrap_or_default()
 }
 
+/// `check` decides whether the rules that were not understood end the import.
 fn translate_with(
     firewall: &Firewall,
     host: &Host,
@@ -82,7 +87,10 @@ fn translate_with(
 ) -> Result<Import, String> {
     let mut findings = Findings::default();
     let mut filters_incoming = false;
+
+    // The decisions by direction, and then by IP version.
     let mut all: [[Vec<Decision>; 2]; 3] = Default::default();
+
     for family in Family::ALL {
         let route = |direction| Route::of_all(host, family, direction);
         let published = Published::find(firewall, &route(Direction::Incoming), &mut findings)?;
@@ -101,6 +109,7 @@ fn translate_with(
             all[direction as usize][family as usize] = [first, decisions].concat();
         }
     }
+
     check(&findings)?;
     differences::note_owners(firewall, &mut findings);
     let (protect, batch, nat) = express(all, firewall, host, &mut findings)?;
@@ -114,6 +123,7 @@ fn translate_with(
     })
 }
 
+/// Turns the decisions, by direction and IP version, into the options of `protect`, the commands and the converted NAT rules.
 fn express(
     mut all: [[Vec<Decision>; 2]; 3],
     firewall: &Firewall,
@@ -162,6 +172,7 @@ fn express(
             Direction::Forwarded => (batch.forwarded, protect.forward) = (rules, Some(state.to_owned())),
         }
     }
+
     commands.write(&firewall.service_names, &mut lists, &mut batch);
     batch.lists = lists.into_specs();
     for converted in &nat.converted {
@@ -175,12 +186,14 @@ fn refuse_unknown(findings: &Findings) -> Result<(), String> {
     if findings.unknown.is_empty() {
         return Ok(());
     }
+
     let mut text = "nothing was changed, because these rules can change a verdict, and have a match, a set or a target that the import \
         does not know:\n"
         .to_owned();
     for origin in findings.unknown.iter().take(UNKNOWN_RULES_MAX) {
         text += &format!("  {origin}\n    To import the others without it: --skip {}\n", origin.id());
     }
+
     if findings.unknown.len() > UNKNOWN_RULES_MAX {
         text += &format!("  and {} more", findings.unknown.len() - UNKNOWN_RULES_MAX);
     }

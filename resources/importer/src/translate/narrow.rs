@@ -1,7 +1,13 @@
-//! Turns the end of a zone into denials that need no order.
+//! Replaces the final denial of a firewalld zone with denials that need no order.
 //!
-//! A zone allows some ports and denies the rest, before the rules of the next zone. Our `deny` wins over each `allow`, so it cannot
-//! mean "the rest". But only the packets that a later rule allows need a denial, and those are usually a few ports.
+//! A zone allows some ports and denies the rest, before the rules of the next zone. Our `deny` wins over each `allow`, so it cannot mean "the
+//! rest". But only the packets that a later rule allows need a denial, and those are usually a few ports:
+//!
+//! ```text
+//! allow 22 from 10.0.0.0/8              allow 22 from 10.0.0.0/8
+//! deny  all from 10.0.0.0/8     ──►     deny  80 from 10.0.0.0/8
+//! allow 80                              allow 80
+//! ```
 
 use appliance_resources::address::Ranges;
 
@@ -12,11 +18,12 @@ use super::route::Route;
 use crate::model::interfaces;
 use crate::model::packets::{Field, Packets};
 
-/// With more denials, the ordered rules are easier to read.
+/// Upper limit for the denials that replace one. With more, ordered rules are easier to read.
 const DENIALS_MAX: usize = 32;
 
-/// The denials that replace one after earlier allows. `allowing` has the later decisions that would allow some of its packets. `None`
-/// if the decision is no such denial, or if commands cannot name the packets.
+/// The narrow denials that replace `denial`. `allowing` has the later decisions that would allow some of its packets.
+///
+/// Returns `None` if `denial` does not take the rest after earlier allows, or if commands cannot name the packets.
 pub(super) fn denials_without_order(
     denial: &Decision,
     allowing: &[&Decision],
@@ -52,8 +59,10 @@ pub(super) fn denials_without_order(
     Some(denied.into_iter().map(|packets| denial.with(packets)).collect())
 }
 
-/// Whether a later decision trusts the bridges of containers, and the end of a zone for other addresses denies only the packets that a
-/// container sends with a forged source. These need no rule, because the container can send the same with its own address.
+/// Whether `denial` differs from the `later` decision only for packets that a container sends with a forged source.
+///
+/// That is so if `later` trusts the bridges of containers, and `denial` ends a zone for addresses that are not on these bridges. Such packets
+/// need no rule, because the container can send the same with its own address.
 pub(super) fn is_forged_by_container(
     denial: &Decision,
     later: &Decision,
@@ -74,6 +83,7 @@ pub(super) fn is_forged_by_container(
             && !own.is_empty()
             && !own.overlaps(&denial.packets[Field::Source])
     };
+
     let is_forged = bridges.iter().all(has_other_addresses);
     if is_forged {
         findings.note(format!(

@@ -1,4 +1,5 @@
-//! Turns decisions into the rules of a policy, for those whose order matters or that no command can express.
+//! Turns decisions into the rules of an ordered Calico policy. This is for the decisions that cannot become `allow` and `deny`, because their
+//! order matters or because no command has the flags for them.
 
 use appliance_resources::address::Family;
 use appliance_resources::blocks::LIST;
@@ -15,7 +16,7 @@ use crate::model::packets::{Field, PING, Packets, WITH_PORTS};
 /// The ports in one rule. Validation allows a few more.
 const PORTS_PER_RULE: usize = 32;
 
-/// So many rules of IPv6 are searched for one that is equal to a rule of IPv4.
+/// How far ahead the rules for IPv6 are searched for one that is equal to a rule for IPv4.
 const SEARCHED_MAX: usize = 64;
 
 /// The rules for the decisions of both IP versions. One that both have appears once.
@@ -24,30 +25,35 @@ pub(super) fn rules(decisions: &[Vec<Decision>; 2], direction: Direction, lists:
         Vec::from_iter(
             decisions[family as usize]
                 .iter()
-                .flat_map(|decision| of_decision(decision, family, direction, lists)),
+                .flat_map(|decision| rules_for(decision, family, direction, lists)),
         )
     });
+
+    // Merge the two lists so that each keeps its order. `left` has the rules for IPv6 that are not yet in the result.
     let (mut rules, mut left) = (Vec::new(), &ipv6[..]);
     for rule in ipv4 {
         match left.iter().take(SEARCHED_MAX).position(|other| *other == rule) {
             Some(position) => {
-                rules.extend(left[..position].iter().map(|other| only(6, other)));
+                rules.extend(left[..position].iter().map(|other| for_version(6, other)));
                 rules.push(rule);
                 left = &left[position + 1..];
             }
-            None => rules.push(only(4, &rule)),
+            None => rules.push(for_version(4, &rule)),
         }
     }
-    rules.extend(left.iter().map(|other| only(6, other)));
+
+    rules.extend(left.iter().map(|other| for_version(6, other)));
     rules
 }
 
-fn only(version: u8, rule: &Rule) -> Rule {
+/// Limits a rule to one IP version, unless its networks do that already.
+fn for_version(version: u8, rule: &Rule) -> Rule {
     let is_implied = !rule.source.nets.is_empty() || !rule.destination.nets.is_empty();
     Rule { ip_version: (!is_implied).then_some(version), ..rule.clone() }
 }
 
-fn of_decision(decision: &Decision, family: Family, direction: Direction, lists: &mut Lists) -> Vec<Rule> {
+/// The rules for one decision. There are several if it has several protocols, or more ports or interfaces than a rule can have.
+fn rules_for(decision: &Decision, family: Family, direction: Direction, lists: &mut Lists) -> Vec<Rule> {
     let (action, options) = match decision.verdict {
         Verdict::Allow(limit) => (Action::Allow, RuleOptions { limit, ..RuleOptions::default() }),
         verdict => {
@@ -60,12 +66,14 @@ fn of_decision(decision: &Decision, family: Family, direction: Direction, lists:
     }
     let sources = ends(packets, [Field::Source, Field::SourcePort, Field::Arriving], family, lists);
     let mut destinations = ends(packets, [Field::Destination, Field::Port, Field::Leaving], family, lists);
-    // Otherwise the rule would match the host's own connections too.
+
+    // A forwarded rule names an outgoing interface, because it would otherwise match the connections to the host itself too.
     for end in
         destinations.iter_mut().filter(|end| direction == Direction::Forwarded && end.interfaces.is_empty())
     {
         end.interfaces.push(ANY.to_owned());
     }
+
     let mut rules = Vec::new();
     for rule in protocols(packets, family, action) {
         for source in &sources {
@@ -82,10 +90,12 @@ fn of_decision(decision: &Decision, family: Family, direction: Direction, lists:
     rules
 }
 
+/// One rule for each protocol of the packets, or a single rule if they have all protocols.
 fn protocols(packets: &Packets, family: Family, action: Action) -> Vec<Rule> {
     if packets[Field::Protocol] == Packets::all(family)[Field::Protocol] {
         return vec![Rule::new(action)];
     }
+
     let rule = |number: u8| {
         if number == PING {
             return Rule::ping(action)[family as usize].clone();
@@ -100,7 +110,7 @@ fn protocols(packets: &Packets, family: Family, action: Action) -> Vec<Rule> {
     packets[Field::Protocol].values().map(|number| rule(number as u8)).collect()
 }
 
-/// One end of a rule. There are several if it has too many ports or interfaces for one.
+/// The source or the destination of a rule, from the three fields of that end. There are several if one cannot hold all ports or interfaces.
 fn ends(
     packets: &Packets,
     [address, port, interface]: [Field; 3],
@@ -119,6 +129,7 @@ fn ends(
             Addresses::List(name) => *selector = format!("{LIST} == '{name}'"),
         }
     }
+
     let mut ends = vec![end.clone()];
     if packets[port] != all[port] {
         let ports: Vec<Port> = packets[port]
@@ -130,6 +141,7 @@ fn ends(
             .map(|some| EntityRule { ports: some.to_vec(), ..end.clone() })
             .collect();
     }
+
     if packets[interface] != all[interface] {
         let without_interfaces = std::mem::take(&mut ends);
         for some in interfaces::patterns(&packets[interface]).chunks(PATTERNS_MAX) {

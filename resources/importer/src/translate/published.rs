@@ -1,4 +1,8 @@
-//! Ports that DNAT publishes. The other firewall filters them after the translation, and a protected host before it.
+//! Imports the access to the ports that DNAT publishes, such as the port 8080 of `docker run -p 8080:80`.
+//!
+//! The other firewall filters these packets after the translation, when they go to port 80 of the container. A protected host filters them
+//! before it, as incoming packets for its port 8080. So the packets of each DNAT rule are followed through the other firewall, and the
+//! verdicts become decisions about the original address and port.
 
 use std::collections::BTreeMap;
 
@@ -14,17 +18,17 @@ use crate::model::firewall::{Firewall, Hook, Phase, Translation};
 use crate::model::interfaces;
 use crate::model::packets::{Field, Packets};
 
-/// The decisions that come before all others of their direction.
+/// The decisions for the published ports. They come before all other decisions of their direction.
 #[derive(Default)]
 pub(super) struct Published {
     pub(super) incoming: Vec<Decision>,
     pub(super) forwarded: Vec<Decision>,
-    /// The decisions for the ports of the host itself. They are calculated for the first published port.
+    /// The decisions for the ports of the host itself. They are calculated when the first published port needs them.
     for_host: Option<Decisions>,
 }
 
 impl Published {
-    /// `route` is that of all incoming connections.
+    /// Finds the DNAT rules and their decisions. `route` has all incoming connections of one IP version.
     pub(super) fn find(
         firewall: &Firewall,
         route: &Route<'_>,
@@ -35,6 +39,7 @@ impl Published {
             .into_iter()
             .filter(|(_, _, base)| base.is_nat)
         {
+            // An ACCEPT in a NAT chain exempts its packets from the later translations.
             let mut exempt = Decisions::default();
             for decision in walk::flatten(route, table, chain, base, findings)? {
                 match decision.verdict {
@@ -53,6 +58,7 @@ impl Published {
         Ok(published)
     }
 
+    /// Adds the decisions for the packets that the DNAT rule `nat` sends to `to`.
     fn add(
         &mut self,
         firewall: &Firewall,
@@ -64,13 +70,16 @@ impl Published {
         let (family, destinations) = (arrival.family, &nat.packets[Field::Destination]);
         let mut own = arrival.host.network.links().filter_map(|(_, net)| family.number(net.addr()));
         let is_at_host = destinations.has(0_u8) || own.any(|address| destinations.has(address));
-        // These are the addresses of services, which change all the time.
+
+        // A program's rules for other addresses are those of services, as in Kubernetes, which change all the time.
         if !is_at_host && nat.owner().is_some() {
             return Ok(());
         }
+
         let route = translated_route(arrival, nat, to);
         let is_forwarded = route.direction == Direction::Forwarded;
         let mut decisions = hooks::decide(firewall, &route, findings)?;
+
         if let Some(publisher) = nat.owner()
             && is_forwarded
             && !is_on_loopback(nat, family)
@@ -82,6 +91,7 @@ impl Published {
             findings.bypassed.add(publisher, family, &decisions, for_host, &opened);
         }
 
+        // Each decision applies when the packets arrive. If they go on to another machine, the allowed ones must also be forwarded.
         let mut denials = Decisions::default();
         for decision in decisions {
             if decision.allows() && is_forwarded {
@@ -156,16 +166,17 @@ fn close_chosen_ports(
         return Ok(decisions);
     }
 
-    let closed = hooks::both(chosen, for_host, findings)?;
+    let closed = hooks::intersect(chosen, for_host, findings)?;
     Ok(hooks::reachable([closed, decisions].concat()))
 }
 
-/// The note for a rule that forwards the connections of a DNAT rule. It cannot tell them from others to the same server.
+/// The note for a rule that forwards the connections of a DNAT rule. Such a rule cannot tell them from the connections that address the same
+/// server directly.
 pub(super) fn direct_access(nat: &Decision) -> String {
     format!("The clients of this rule can also reach its target directly: {}", nat.origin.text)
 }
 
-/// The packets that none of the earlier decisions has.
+/// The parts of `packets` that none of the earlier decisions matches.
 pub(super) fn remainder(
     packets: &Packets,
     earlier: &Decisions,
@@ -179,13 +190,14 @@ pub(super) fn remainder(
     Ok(parts)
 }
 
-/// With a range as the target, the kernel keeps a port that is within it.
+/// Whether the port after DNAT is certain. With a range as the target, that is only true of a port within the range, which the kernel keeps.
 fn has_known_port(packets: &Packets, to: Translation) -> bool {
     to.ports.is_none_or(|(first, last)| {
         first == last || Ranges::new([(first, last)]).covers(&packets[Field::Port])
     })
 }
 
+/// The route that the packets of the DNAT rule `nat` take after their translation: to the host itself, or on to another machine.
 fn translated_route<'a>(arrival: &Route<'a>, nat: &Decision, to: Translation) -> Route<'a> {
     let mut route = Route {
         phase: Phase::Translated,
@@ -197,16 +209,20 @@ fn translated_route<'a>(arrival: &Route<'a>, nat: &Decision, to: Translation) ->
     route
         .translated
         .extend(to.ports.filter(|(first, last)| first == last).map(|(port, _)| (Field::Port, port)));
+
     let Some(number) = to.address else { return route };
     route.translated.insert(Field::Destination, number);
     let (network, address) = (&arrival.host.network, arrival.family.address(number));
     if network.is_own(address) || address.is_loopback() {
         return route;
     }
+
     route.direction = Direction::Forwarded;
     let mut leaving = network.leaving(None, address, address).first().map(|name| (*name).to_owned());
     // Docker does not translate for its bridges, whose containers reach the port through its proxy.
     let excepted = interfaces::patterns(&nat.packets[Field::Arriving].complement());
+
+    // The rules can come from a file of a host with other routes, so the bridge that the rule excludes counts as the way out.
     if nat.owner().is_some()
         && excepted.iter().all(|name| {
             Bridge::of(name).is_some() || network.has_containers(name) || Some(name) == leaving.as_ref()
@@ -214,12 +230,14 @@ fn translated_route<'a>(arrival: &Route<'a>, nat: &Decision, to: Translation) ->
     {
         route.packets[Field::Arriving] = Ranges::all();
     }
+
     // A file can come from a host with other routes.
     if nat.owner().is_some()
         && let Some((_, rest)) = nat.origin.text.split_once("! -i ")
     {
         leaving = rest.split(' ').next().map(str::to_owned);
     }
+
     route.translated.insert(
         Field::Leaving,
         leaving.and_then(|name| interfaces::parse(&name, '*')).map_or(0, |(name, _)| name),

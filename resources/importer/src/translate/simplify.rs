@@ -1,4 +1,7 @@
 //! Reduces a list of decisions to those that a protected host needs, in a form that our rules can express.
+//!
+//! A decision is left out if the later ones or the host's default give its packets the same verdict, as with a final `-j DROP`. A negation
+//! such as `! -i eth0`, which our rules lack, becomes a rule for `eth0` before a rule for all interfaces.
 
 use appliance_resources::address::Ranges;
 use appliance_resources::packet::{TCP, UDP};
@@ -14,7 +17,7 @@ use crate::model::packets::{Field, PING, Packets};
 /// Upper limit for exceptions within exceptions.
 const EXCEPTIONS_MAX: usize = 32;
 
-/// `usual` is what the host does without a rule.
+/// Returns the decisions that a protected host needs. `usual` is the verdict that the host gives without a rule.
 pub(super) fn simplify(
     decisions: Vec<Decision>,
     route: &Route<'_>,
@@ -33,7 +36,8 @@ pub(super) fn simplify(
     Ok(merge::neighbours(needed(later.into_reversed(), &defaults, route, findings)))
 }
 
-/// The decisions that change the result. `defaults` follow them, and are in reverse order.
+/// The decisions that change a verdict or that the user expects, some of them narrowed. `defaults` apply after the list, and are given in
+/// reverse order.
 fn needed(
     decisions: Vec<Decision>,
     defaults: &[Decision],
@@ -43,12 +47,17 @@ fn needed(
     let mut earlier = Decisions::from_iter(hooks::reachable(decisions));
     let mut later = Decisions::from_iter(defaults.iter().cloned());
     let (ping, transport) = (Ranges::of([PING]), Ranges::of([TCP, UDP]));
+
+    // The list is read from its end, so `later` has only the decisions that stay.
     while let Some(mut decision) = earlier.pop() {
-        // Most firewalls decide about ping first, so that it never gets here. The same holds for the ports of a zone at its end.
+        // A later decision does not count if earlier ones take all packets that it shares with this one. Most firewalls decide about ping
+        // first, and a zone decides about its ports before its final denial.
         let is_decided = |next: &Decision| {
             (decision.kind == Kind::Remainder || next.packets[Field::Protocol] == ping)
                 && next.packets.and(&decision.packets).is_some_and(|common| earlier.covers(&common))
         };
+
+        // The later decisions that would give some of these packets another verdict.
         let mut different = later.following(&decision.packets);
         different.retain(|next| !next.verdict.is_like(decision.verdict) && !is_decided(next));
         if decision.kind == Kind::Published {
@@ -85,6 +94,7 @@ fn needed(
         }
         later.push(decision);
     }
+
     let mut decisions = later.into_reversed();
     decisions.truncate(decisions.len() - defaults.len());
     decisions
@@ -109,8 +119,10 @@ fn is_worth_keeping(
     }
 }
 
-/// Our rules cannot exclude interfaces or several protocols. So the decision gets them too, and copies of the later decisions for
-/// them come before it.
+/// Adds a decision to `later`, which is built from its end, in a form without excluded interfaces or protocols.
+///
+/// Our rules cannot exclude interfaces or several protocols. So the decision is widened to include them, and copies of the later decisions
+/// for the excluded packets come before it. `depth` counts how deeply these exceptions are nested.
 fn add_without_negation(
     later: &mut Decisions,
     decision: Decision,
@@ -122,17 +134,21 @@ fn add_without_negation(
     if depth == EXCEPTIONS_MAX {
         return Err(decision.origin.error("its interfaces have too many exceptions"));
     }
+
     let mut wide = decision.packets.clone();
     for field in [Field::Arriving, Field::Leaving] {
         wide[field] = interfaces::widened(&wide[field]);
     }
+
     if wide[Field::Protocol].values().count() > PROTOCOLS_MAX {
         wide[Field::Protocol] = all[Field::Protocol].clone();
     }
+
     let mut exceptions = Vec::new();
     for excepted in wide.without(&decision.packets) {
         exceptions.extend(later.following(&excepted).into_iter().filter_map(|next| next.within(&excepted)));
     }
+
     later.push(decision.with(wide));
     for exception in exceptions.into_iter().rev() {
         add_without_negation(

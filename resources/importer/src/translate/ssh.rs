@@ -1,4 +1,7 @@
-//! No rule closes SSH for the clients of `--ssh-from` and `--ssh-on`. So these may name only clients that the other firewall admits.
+//! Chooses `--ssh-from` and `--ssh-on` for `protect`, from the clients that the other firewall admits to SSH.
+//!
+//! SSH is a failsafe port for the clients that these options name: no rule can close it for them. So the options may name only clients that
+//! the other firewall admits without any further condition. Ordinary rules admit the others.
 
 use std::collections::BTreeSet;
 
@@ -19,18 +22,20 @@ use crate::model::addresses::multicast;
 use crate::model::interfaces;
 use crate::model::packets::{Field, Packets};
 
-/// With more networks of one IP version, only the widest become failsafe ports.
+/// Upper limit for the networks of one IP version in `--ssh-from`.
 const NETS_MAX: usize = 8;
+/// How many networks `--ssh-from` keeps if there are too many. It keeps the widest ones.
 const WIDEST: usize = 2;
 
-/// The groups of interfaces that are tried for `--ssh-on`.
+/// Upper limit for the interfaces and patterns that are tried for `--ssh-on`.
 const CANDIDATES_MAX: usize = 16;
 
 /// The clients that can always log in.
 pub(super) struct Clients {
     ports: Vec<u16>,
+    /// The interfaces at which they arrive.
     on: Ranges,
-    /// For each IP version.
+    /// Their addresses, for each IP version.
     from: [Ranges; 2],
 }
 
@@ -117,6 +122,7 @@ impl Clients {
         decisions.retain(|decision| !decision.packets[Field::Port].is_empty());
     }
 
+    /// The clients that reach SSH at all of the interfaces `on`. With several open SSH ports, these are the clients that reach each of them.
     fn find(incoming: &[Vec<Decision>; 2], host: &Host, on: Ranges) -> Option<Clients> {
         let mut clients = Clients { ports: Vec::new(), on, from: Family::ALL.map(Family::addresses) };
         for port in &host.ssh_ports {
@@ -140,7 +146,7 @@ impl Clients {
         (!clients.ports.is_empty()).then_some(clients)
     }
 
-    /// Returns the networks for `--ssh-from`.
+    /// Shortens a long list of networks, and returns the values for `--ssh-from`.
     fn reduce(&mut self, findings: &mut Findings) -> Vec<String> {
         let mut texts = Vec::new();
         let mut denied = Vec::new();
@@ -183,6 +189,7 @@ fn admitted(decisions: &[Decision], packets: &Packets) -> Ranges {
     let deciding =
         reached.iter().filter(|one| one.denies() || one.packets.covers_except(Field::Source, packets));
 
+    // The first match wins, so the decisions are applied from the last to the first.
     let mut sources = Ranges::default();
     for run in Vec::from_iter(deciding).chunk_by(|one, next| one.allows() == next.allows()).rev() {
         let named = Ranges::union(run.iter().map(|decision| &decision.packets[Field::Source]));
@@ -191,7 +198,8 @@ fn admitted(decisions: &[Decision], packets: &Packets) -> Ranges {
     sources
 }
 
-/// At a failsafe port, a limit also applies to the clients that an earlier rule admits. So it must not name them.
+/// Takes the clients that an earlier rule admits out of each rate limit for SSH. At a failsafe port, a limit applies to all clients that it
+/// names, whatever the order of the rules.
 fn spare_from_limits(decisions: &mut Vec<Decision>, host: &Host) {
     for position in 0..decisions.len().saturating_sub(1) {
         let (earlier, [limited, ..]) = decisions.split_at_mut(position) else { continue };

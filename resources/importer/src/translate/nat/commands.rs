@@ -1,4 +1,8 @@
 //! Decides whether the flags of `port-forward` and `masquerade` can name the packets of a NAT rule, and writes them.
+//!
+//! For example, `-p tcp --dport 8080 -j DNAT --to 10.0.0.5:80` becomes a `port-forward`. The input is a rule with its *pieces*, the sets of
+//! packets that it translates. The result is a list of [`Part`]s, or `None` if a command would mean something else. [`specs`] then joins the
+//! parts to commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -24,7 +28,7 @@ use crate::translate::host::Host;
 use crate::translate::lists::is_negation;
 use crate::translate::services;
 
-/// No forward can take the usual ports of the cluster.
+/// The default ports of the cluster, which no forward can take.
 const CLUSTER_PORTS: [u16; 2] = [2380, 6443];
 
 /// Packets that one command can name.
@@ -34,13 +38,15 @@ pub(super) struct Part {
     pub(super) action: Action,
 }
 
+/// What a command does with its packets. A forward applies at the `public` address, or with `None` at all addresses of the host. It leads to
+/// `address` and `port`, where `None` means the host itself and the same port.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Action {
     Forward { public: Option<IpAddr>, address: Option<IpAddr>, port: Option<u16>, masquerades: bool },
     Masquerade,
 }
 
-/// `None` if the commands would mean something else than the rule.
+/// The parts of `port-forward` for a DNAT rule. Returns `None` if the commands would mean something else than the rule.
 pub(super) fn of_forward(
     rule: &NatRule,
     masquerading: &[NatRule],
@@ -73,6 +79,7 @@ pub(super) fn of_forward(
                 continue;
             }
 
+            // The forward masquerades its clients if the other firewall does that after the translation.
             let translated = Piece { family, packets: packets.clone(), to: piece.to }.translated(host);
             let masquerades = translated.is_some_and(|after| {
                 with_own_address().any(|piece| piece.family == family && piece.packets.covers(&after.packets))
@@ -98,7 +105,8 @@ pub(super) fn of_forward(
     parts.iter().all(has_few_sources).then_some(parts)
 }
 
-/// `published` has the connections of DNAT rules that rely on the masquerading of the other firewall.
+/// The parts of `masquerade` for a rule with masquerading or SNAT. Returns `None` if the commands would mean something else than the rule.
+/// `published` has the connections of the DNAT rules that rely on the masquerading of the other firewall.
 pub(super) fn of_masquerading(
     rule: &NatRule,
     firewall: &Firewall,
@@ -112,11 +120,13 @@ pub(super) fn of_masquerading(
         piece.packets[Field::Source] == piece.family.addresses()
             && piece.packets[Field::Arriving] == Ranges::all()
     };
+
     let is_unusable = |source| {
         host.includes_other_hosts
             || check_source(source, &[], &[]).is_err()
             || rule.pieces.iter().any(has_all_sources)
     };
+
     if rule.is_doubtful || rule.precedes_unknown || rule.source.is_some_and(is_unusable) {
         return None;
     }
@@ -143,6 +153,7 @@ pub(super) fn of_masquerading(
             }
         }
 
+        // The commands must still masquerade the connections of those DNAT rules.
         let is_in_parts = |packets: Packets| {
             parts.iter().any(|part| part.family == family && part.packets.covers(&packets))
         };
@@ -151,6 +162,7 @@ pub(super) fn of_masquerading(
         }
     }
 
+    // `masquerade` has flags for interfaces, sources and a few excepted destinations, but not for protocols or ports.
     let names_only_path = |part: &Part| {
         let all = Packets::all(part.family);
         let unnamed = [Field::Protocol, Field::Port, Field::SourcePort];
@@ -213,6 +225,7 @@ pub(super) fn keeps_order(
             .is_some_and(|packets| others().any(|other| other.overlaps(part.family, &packets)))
     };
 
+    // A later rule with another source would take over common packets, unless it becomes a command for wider networks.
     let loses_to = |(later, its_parts): (&NatRule, &Option<Vec<Part>>)| {
         let is_wider = its_parts
             .as_deref()
@@ -240,7 +253,7 @@ impl Part {
     }
 }
 
-/// The parts that differ only in their clients or their IP version become one command.
+/// The commands for the parts of one rule. Parts that differ only in their clients or their IP version become one command.
 pub(super) fn specs(parts: &[Part], rule: &NatRule, host: &Host) -> Vec<NatSpec> {
     let mut clients: BTreeMap<_, [Ranges; 2]> = BTreeMap::new();
     for part @ Part { family, packets, action } in parts {
@@ -300,7 +313,7 @@ fn default_clients(action: Action) -> [Ranges; 2] {
     })
 }
 
-/// The address and the port for `--to`.
+/// The address and the port for `--to`. Returns `None` if `port-forward` cannot have this target.
 fn target(piece: &Piece) -> Option<(Option<IpAddr>, Option<u16>)> {
     let to = piece.to?;
     let address = to.address.map(|number| piece.family.address(number));
@@ -316,7 +329,7 @@ fn target(piece: &Piece) -> Option<(Option<IpAddr>, Option<u16>)> {
     is_valid.then_some((address, port))
 }
 
-/// Whether the rule is for the addresses of the host, and for all of them that its clients use.
+/// Whether a DNAT rule is for all addresses of the host that its clients use, so that the forward needs no `--address`.
 fn is_at_host<'a>(piece: &Piece, mut masqueraded: impl Iterator<Item = &'a Piece>, host: &Host) -> bool {
     let Piece { family, packets, .. } = piece;
     let arriving = &packets[Field::Arriving];
@@ -357,6 +370,7 @@ fn named_addresses(piece: &Piece, host: &Host) -> Option<Vec<Option<IpAddr>>> {
         .then(|| named.into_iter().map(|own| Some(piece.family.address(own))).collect())
 }
 
+/// Whether `port-forward` can take these packets: TCP or UDP from any source port, and neither SSH nor a port of the cluster.
 fn can_forward(packets: &Packets, host: &Host) -> bool {
     let kept = Ranges::of(host.ssh_ports.iter().chain(&CLUSTER_PORTS).copied());
     let takes_kept_port = packets[Field::Protocol].has(TCP) && packets[Field::Port].overlaps(&kept);
@@ -366,14 +380,14 @@ fn can_forward(packets: &Packets, host: &Host) -> bool {
         && !takes_kept_port
 }
 
-/// A set of addresses would lose its name, and a negation would become a long list.
+/// Whether `--from` can list the sources. It takes only networks, so a large set would lose its name, and a negation would become a long list.
 fn has_few_sources(part: &Part) -> bool {
     let sources = &part.packets[Field::Source];
 
     !is_negation(part.family, sources) && part.family.nets(sources).len() <= NAT_SOURCES_MAX
 }
 
-/// Docker masquerades the connections of its containers itself.
+/// Whether the packets come from Docker's bridges. Docker masquerades these connections itself.
 fn is_from_containers(packets: &Packets, firewall: &Firewall) -> bool {
     let is_of_docker = |name: &String| {
         ["docker0", "br-*"].contains(&name.as_str())
@@ -383,7 +397,7 @@ fn is_from_containers(packets: &Packets, firewall: &Firewall) -> bool {
     firewall.has_chain("DOCKER") && interfaces::patterns(&packets[Field::Arriving]).iter().all(is_of_docker)
 }
 
-/// We masquerade only private IPv6 addresses. `None` if the rule names public ones.
+/// Limits the IPv6 sources to private addresses, because `masquerade` translates no others. Returns `None` if the rule names public ones.
 fn with_private_sources(
     packets: Packets,
     family: Family,
@@ -404,7 +418,8 @@ fn with_private_sources(
     Some(packets.with(Field::Source, private.clone()))
 }
 
-/// A command cannot exclude interfaces, so it names those of the host. `None` if it cannot do that either.
+/// Replaces "all interfaces except some", which a command cannot say, with the other interfaces that the host has. Returns `None` if other
+/// hosts get the rules too, or if there are too many names.
 fn with_named_interfaces(mut packets: Packets, host: &Host, notes: &mut BTreeSet<String>) -> Option<Packets> {
     for field in [Field::Arriving, Field::Leaving] {
         if interfaces::widened(&packets[field]) != packets[field] {

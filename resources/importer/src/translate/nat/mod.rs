@@ -3,6 +3,9 @@
 //! [`rules`] finds the packets that each NAT rule translates. Our commands also allow their connections, so they get only the packets
 //! that the imported filter allows anyway, and [`commands`] writes them. A rule is converted as a whole or not at all, because the
 //! other rules are saved to a file.
+//!
+//! A *piece* is a set of packets that one NAT rule of the other firewall translates. A *part* is the subset of a piece that one of our
+//! commands can name.
 
 mod commands;
 mod rules;
@@ -19,7 +22,8 @@ use super::host::{Findings, Host};
 use crate::model::firewall::{Firewall, Origin};
 use crate::model::packets::Packets;
 
-/// Each command is an object, and one revision has at most 10,000. The other rules are saved.
+/// Upper limit for the NAT rules of an import, because each command is an object and one revision has at most 10,000. With more rules, none
+/// is converted, and all are saved to a file.
 const RULES_MAX: usize = 2_000;
 
 /// A NAT rule of the other firewall, and the commands that replace it.
@@ -35,8 +39,9 @@ pub struct ConvertedNat {
 /// The imported filter for one direction and IP version.
 #[derive(Default)]
 pub(super) struct Filter {
-    /// What differs from the default.
+    /// The decisions that differ from the default.
     pub(super) decisions: Vec<Decision>,
+    /// Whether the default is to deny.
     pub(super) is_closed: bool,
 }
 
@@ -49,6 +54,7 @@ pub(super) struct Conversion {
 }
 
 impl Conversion {
+    /// Converts the NAT rules of a firewall. `filters` is indexed by direction, and then by IP version.
     pub(super) fn new(
         firewall: &Firewall,
         host: &Host,
@@ -101,6 +107,7 @@ impl Conversion {
         self.admitted[direction as usize][family as usize].covers(packets)
     }
 
+    /// Records the commands of a rule and their notes. Without `parts`, the rule is not converted.
     fn add(
         &mut self,
         rule: &NatRule,
@@ -126,7 +133,7 @@ impl Conversion {
     }
 }
 
-/// A filter with an index.
+/// A [`Filter`] with an index, which finds the packets that it allows.
 struct Allowed {
     decisions: Decisions,
     is_closed: bool,
@@ -137,7 +144,8 @@ impl Allowed {
         Allowed { decisions: Decisions::from_iter(filter.decisions.clone()), is_closed: filter.is_closed }
     }
 
-    /// The parts of a piece that a command can allow without changing a verdict. Denials, ordered rules and limits all come before it.
+    /// The packets of a piece that a NAT command can allow without changing a verdict. Denials need no subtraction, because our denials,
+    /// ordered rules and limits all apply before that command.
     fn parts_of(&self, piece: &Piece) -> Vec<Packets> {
         let allowing = || self.decisions.overlapping(&piece.packets).filter(|decision| decision.allows());
         if !self.is_closed || Decisions::from_iter(allowing().cloned()).covers(&piece.packets) {

@@ -1,4 +1,5 @@
-//! The NAT rules that a person has written, each with the packets that it really translates.
+//! Finds the NAT rules that a person has written, each with the packets that it really translates. These can be fewer than the rule matches,
+//! because a jump limits them or an earlier rule takes some. The rules of programs such as Docker are left out.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -18,10 +19,11 @@ use crate::translate::published::remainder;
 use crate::translate::route::Route;
 use crate::translate::walk;
 
+/// One rule of the other firewall with DNAT, a redirect, SNAT or masquerading.
 pub(super) struct NatRule {
     pub(super) origin: Rc<Origin>,
     pub(super) comment: Option<Rc<str>>,
-    /// A rule has several if it is for both IP versions, or if several jumps lead to it.
+    /// The packets that it translates. There are several pieces if the rule is for both IP versions, or if several jumps lead to it.
     pub(super) pieces: Vec<Piece>,
     /// Whether an unknown match in it or before it hides which packets it translates.
     pub(super) is_doubtful: bool,
@@ -31,11 +33,11 @@ pub(super) struct NatRule {
     pub(super) precedes_unknown: bool,
 }
 
-/// Packets that no earlier NAT rule takes.
+/// A set of packets that a NAT rule translates, and that no earlier NAT rule takes.
 pub(super) struct Piece {
     pub(super) family: Family,
     pub(super) packets: Packets,
-    /// `None` for masquerading.
+    /// The target of DNAT. `None` for masquerading.
     pub(super) to: Option<Translation>,
 }
 
@@ -87,10 +89,13 @@ pub(super) fn masquerading(firewall: &Firewall, host: &Host) -> Result<Vec<NatRu
     find(firewall, host, Direction::Forwarded, Hook::Postrouting)
 }
 
+/// The rules in the NAT chains of one hook, in their order.
 fn find(firewall: &Firewall, host: &Host, direction: Direction, hook: Hook) -> Result<Vec<NatRule>, String> {
     // The translation of the filter has reported all that is worth a note.
     let findings = &mut Findings::default();
     let mut rules: Vec<NatRule> = Vec::new();
+
+    // The position of each rule in `rules`, by its origin. One rule can give several decisions.
     let mut positions = BTreeMap::new();
 
     for family in Family::ALL {
@@ -135,6 +140,7 @@ fn find(firewall: &Firewall, host: &Host, direction: Direction, hook: Hook) -> R
                         || earlier.overlapping(&decision.packets).any(|one| one.doubt.is_some());
                 }
 
+                // An unknown rule stays in a file, and would then apply before the commands for earlier rules.
                 if hook == Hook::Postrouting
                     && decision.verdict == Verdict::Unknown
                     && decision.owner().is_none()
@@ -144,7 +150,7 @@ fn find(firewall: &Firewall, host: &Host, direction: Direction, hook: Hook) -> R
                         .for_each(|rule| rule.precedes_unknown |= rule.overlaps(family, &decision.packets));
                 }
 
-                // `commands::keeps_order` decides which of two rules for the source gets a packet.
+                // Masquerading hides nothing here, because `commands::keeps_order` decides which of two such rules gets a packet.
                 if !masquerades {
                     earlier.push(decision);
                 }
