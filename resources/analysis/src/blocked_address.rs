@@ -23,11 +23,11 @@ pub struct BlockedAddress {
     /// When its last block ends. `None` if one has no end.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires: Option<String>,
-    /// The blocks that have it.
+    /// The blocks that contain the address.
     pub blocks: Vec<MatchingBlock>,
 }
 
-/// A block that has the address.
+/// A block that contains the address.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MatchingBlock {
@@ -53,7 +53,7 @@ pub struct MatchingBlock {
 }
 
 impl BlockedAddress {
-    /// The answer without the changes, which only the history has.
+    /// Finds the blocks that are in force for an address. The caller fills in their `change`, which only the history has.
     pub fn new(policy: &PreparedPolicy, address: IpAddr, now: Time) -> BlockedAddress {
         let (mut blocks, mut ends) = (Vec::new(), Vec::new());
         for set in policy.of_kind(Kind::GlobalNetworkSet).filter_map(|object| object.block()) {
@@ -77,6 +77,7 @@ impl BlockedAddress {
                 });
             }
         }
+
         let last_end = if ends.contains(&None) { None } else { ends.into_iter().flatten().max() };
         BlockedAddress {
             address: address.to_string(),

@@ -1,7 +1,8 @@
-//! Decides how well a host is protected. No other code does.
+//! Decides how well a host is protected: fully, partly, only observed, or not at all. No other code decides that.
 //!
-//! The input is what the node has found on its host: the interfaces to which the endpoints really apply. A trial or a preview
-//! changes this input, and then gets the same decision.
+//! It does not look at rules, but at whether packets meet them. A *gap* is one reason why some do not, such as an interface without an
+//! endpoint. The input is the report of the node, which says to which interfaces the endpoints really apply. A trial or a preview changes
+//! this input, and then gets the same decision.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -74,6 +75,7 @@ impl Coverage {
                 .chain(report.missing_modules.iter().map(MissingModule::gap))
                 .collect(),
         };
+
         for reported in &report.endpoints {
             let has_error = reported.state == EndpointState::Error;
             if reported.kind == Kind::HostEndpoint.name() {
@@ -92,7 +94,8 @@ impl Coverage {
         coverage
     }
 
-    /// Adds the gaps of an endpoint that an older `protect` has written, if the host has guests that they concern.
+    /// Adds the gaps of an endpoint that an older `protect` has written. Such an endpoint does not filter all traffic of *guests*, which are
+    /// the containers and virtual machines behind the host's bridges.
     pub fn add_guests(&mut self, endpoint: &HostEndpoint, network: &HostNetwork) {
         let Some(scope) = Scope::of(endpoint) else { return };
         let bypasses = [self.bypass_of_guests(&scope, network), self.bypass_of_neighbours(&scope, network)];
@@ -128,6 +131,7 @@ impl Coverage {
         self.other_gaps.push(Gap::new(GapKind::Guests, &endpoint.metadata.name, message));
     }
 
+    /// Describes the containers that other machines reach without a rule, if there are any.
     fn bypass_of_neighbours(&self, scope: &Scope, network: &HostNetwork) -> Option<String> {
         let mut open = network.found_bridges();
         open.retain(|name, found| {
@@ -140,6 +144,7 @@ impl Coverage {
         Some(format!("neighbours reach the containers on {}", first_names(open.keys(), NAMED_MAX)))
     }
 
+    /// Describes what guests reach without a rule, if there is anything.
     fn bypass_of_guests(&self, scope: &Scope, network: &HostNetwork) -> Option<String> {
         if scope.filters_guests {
             return None;
@@ -165,7 +170,7 @@ impl Coverage {
         }
     }
 
-    /// Applies the HostEndpoints among changes that are not stored.
+    /// Predicts the coverage after changes that are not stored, from the HostEndpoints among them.
     pub fn change_endpoints(&mut self, node: &str, changes: &Changes, interfaces: &Interfaces) {
         self.other_gaps.retain(|gap| !is_closed_by(gap, changes));
         let before = self.endpoints.clone();
@@ -178,6 +183,7 @@ impl Coverage {
                     .insert(key.name.clone(), EndpointCoverage::predict(endpoint, earlier, interfaces));
             }
         }
+
         if self.endpoints != before {
             self.open_interfaces = interfaces.keys().filter(|name| !self.covers(name)).cloned().collect();
         }
@@ -209,6 +215,7 @@ impl Coverage {
                 }
             }
         };
+
         let policy_may_be_old = gaps.iter().any(|gap| gap.kind == GapKind::Outdated);
         HostState { protection, gaps, policy_may_be_old, ..HostState::default() }
     }
@@ -224,6 +231,7 @@ impl Coverage {
         HostState { protection, trial: Some(trial.to_owned()), ..state }
     }
 
+    /// The interfaces to which an endpoint applies.
     fn covered(&self) -> impl Iterator<Item = &String> {
         self.endpoints.values().flat_map(|endpoint| &endpoint.interfaces)
     }
@@ -233,15 +241,18 @@ impl Coverage {
         if self.endpoints.is_empty() {
             return gaps;
         }
+
         let failed =
             self.endpoints.iter().filter_map(|(name, endpoint)| Some((name, endpoint.error.as_ref()?)));
         for (name, error) in failed.take(GAPS_MAX) {
             gaps.push(endpoint_gap(Kind::HostEndpoint.name(), name, error));
         }
+
         for name in self.open_interfaces.iter().take(GAPS_MAX) {
             let message = format!("{name} has no endpoint, so all its ports are open");
             gaps.push(Gap::new(GapKind::Interface, name, message));
         }
+
         if self.ignores_ipv6 {
             gaps.push(gap(GapKind::Ipv6, "ipv6Support is false, so all ports are open for IPv6"));
         }
@@ -258,6 +269,7 @@ impl EndpointCoverage {
     ) -> EndpointCoverage {
         let interface_name = endpoint.spec.interface_name.clone();
         let is_observed = endpoint.is_observed();
+
         // An endpoint keeps its interface after a rename, which only the report of the node shows.
         if let Some(earlier) = earlier
             && !interface_name.is_empty()
@@ -265,6 +277,7 @@ impl EndpointCoverage {
         {
             return EndpointCoverage { is_observed, ..earlier };
         }
+
         let expected: Vec<IpAddr> =
             endpoint.spec.expected_ips.iter().filter_map(|text| text.parse().ok()).collect();
         let mut interfaces = Vec::new();
@@ -280,6 +293,7 @@ impl EndpointCoverage {
         {
             interfaces.push(interface_name.clone());
         }
+
         let error = interfaces.is_empty().then(|| "it applies to no interface with an address".to_owned());
         EndpointCoverage { interface_name, interfaces, is_observed, error }
     }
@@ -292,6 +306,7 @@ fn reaches_published_port(network: &HostNetwork, bridge: &str, link: IpNet) -> b
         .map(|(_, own)| own.addr())
         .filter(|own| own.is_ipv4() == link.addr().is_ipv4())
         .collect();
+
     network.published().filter(|published| published.at.is_none() && published.target.is_some()).any(
         |published| {
             own.iter().any(|own| {

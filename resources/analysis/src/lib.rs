@@ -1,19 +1,33 @@
-//! What a policy means, calculated without a kernel.
+//! Calculates what a policy means, without a kernel and without sending a packet.
 //!
-//! * [`evaluator`] calculates what the policy of a host does with a packet.
-//! * [`tracer`] finds out whether a client can connect to a server, and which rule decides.
-//! * [`diagnosis`] follows that connection to its end, through the bans of other programs to the socket.
-//! * [`access`] has the table of who can reach what on a host, and the rows that a change of policy changes.
-//! * [`policy_tests`] runs the cases of PolicyTests, and [`released::impact`] lists the verdicts that a change of policy changes.
-//! * [`effects`] compares these verdicts with what a command has said, and warns of the differences.
-//! * [`coverage`] decides how well a host is protected, and [`openings`] what the policy of another store would open on it.
+//! Everything rests on two modules. [`evaluator`] calculates what one host does with one packet. [`tracer`] has the
+//! [`PreparedPolicy`](tracer::PreparedPolicy), which is the policy of a whole cluster with the networks of its hosts, and follows one
+//! connection from host to host.
+//!
+//! Six modules sum up many packets. They differ in their question, and in who reads the result:
+//!
+//! | module | question | used for |
+//! |---|---|---|
+//! | [`access`] | Who can reach which port of a host, and what does a change do to that? | `status` and the plan. New code starts here |
+//! | [`exposure`] | Who can reach each listening socket, and which rules does the host have? | the released fields of `status` and `report` |
+//! | [`released::impact`] | Which verdicts change at each endpoint, whatever the host's network is? | the released text of `--impact` |
+//! | [`effects`] | Where does a change do more, or less, than its author has named? | the warnings after a command |
+//! | [`openings`] | Would the policy of another store open anything, in any network? | the history guard, after a join or a restore |
+//! | [`coverage`] | Does the policy apply to all interfaces of a host at all? | whether a host counts as protected |
+//!
+//! `exposure`, `effects` and `openings` use the search of `access`. `released::impact` has a search of its own, and `coverage` evaluates no rule.
+//!
+//! The other modules serve single features:
+//!
+//! * [`diagnosis`] finds what stops a connection apart from our rules, such as the ban of another program or a missing listener.
+//! * [`traffic`] explains the flows that hosts have seen, and finds the [`remedy`] for a denied one.
+//! * [`policy_tests`] runs the cases of PolicyTests.
 //! * [`replacement`] turns the step to the policy of another store into an ordinary change.
-//! * [`exposure`] says which ports of a host are open, and [`traffic`] explains what hosts have seen.
 //! * [`kubernetes`] finds the rules that keep a Kubernetes cluster working on protected hosts.
 //! * [`words`] decides how a rule and the cause of a verdict are called for people.
 //!
-//! The dataplane must not use this crate: tests compare the two, so each finds the errors of the other. Like `appliance-resources`,
-//! it has no I/O, no clock, no threads and no random order.
+//! The dataplane must not use this crate: tests compare the two, so each finds the errors of the other. Like `appliance-resources`, it has no
+//! I/O, no clock, no threads and no random order.
 
 pub mod access;
 pub mod blocked_address;

@@ -1,6 +1,6 @@
 //! Finds what a host would open if it enforced the policy of another store, for example after a restore or a join.
 //!
-//! The two policies need not have any object in common, so they become a [`Replacement`], and the search of a plan compares their
+//! The two policies need not have any object in common. So they become a [`Replacement`], and the search of a plan compares their
 //! verdicts. A host decides this while it boots, so the result must not depend on the interfaces, addresses and routes that it has.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -164,7 +164,10 @@ struct SampleTimes {
 }
 
 impl SampleTimes {
-    /// An opening lasts until something ends in the earlier policy. So the seconds around those ends stand for all other times.
+    /// Chooses the times from the moments at which timed rules and blocks end in each policy.
+    ///
+    /// Whatever the later policy opens, it does so until something ends in the earlier one. So the seconds around the ends that only the
+    /// earlier policy has stand for all other times.
     fn new(earlier_ends: &BTreeSet<Time>, later_ends: &BTreeSet<Time>, now: Time) -> SampleTimes {
         let lost_ends = Vec::from_iter(earlier_ends.difference(later_ends));
         let around_ends = lost_ends.iter().take(END_TIMES_MAX).flat_map(|end| [Time(end.0 - 1), **end]);
@@ -177,6 +180,7 @@ impl SampleTimes {
     }
 }
 
+/// The times after `now` at which a timed rule, a block or a ban ends.
 fn future_ends(policy: PolicyOfHost<'_>, now: Time) -> BTreeSet<Time> {
     let of_bans = policy.bans.iter().filter_map(|ban| ban.end);
     policy.prepared.objects().expiries().chain(of_bans).filter(|end| *end > now).collect()
@@ -213,6 +217,7 @@ impl<'a> State<'a> {
     }
 }
 
+/// What `after` opens at one time.
 fn compare(before: &State<'_>, after: &State<'_>, node: &str, network: &HostNetwork) -> BTreeSet<Opening> {
     let covers =
         |all: &[Ranges; 2], part: &[Ranges; 2]| all.iter().zip(part).all(|(all, part)| all.covers(part));
@@ -224,12 +229,14 @@ fn compare(before: &State<'_>, after: &State<'_>, node: &str, network: &HostNetw
     if !covers(&before.cluster_clients, &after.cluster_clients) {
         found.insert(Opening::ClusterPorts);
     }
+
     let is_known = |nat: &Nat| {
         before.nat.contains(nat) || before.nat.contains(&Nat { past_docker: true, ..nat.clone() })
     };
     if !after.nat.iter().all(is_known) {
         found.insert(Opening::Nat);
     }
+
     if before.is_protected && !after.is_protected {
         found.insert(Opening::Protection);
         return found;
@@ -263,6 +270,7 @@ impl Opening {
             };
             by_protocol.entry(protocol).or_default().push(text);
         }
+
         if by_protocol.values().any(|ranges| ranges.len() > NAMED_MAX) {
             return vec![Opening::Connections { way, ports: None }];
         }

@@ -1,4 +1,5 @@
-//! Lets the planner read a prepared policy, which need not be stored.
+//! Lets the planner read a [`PreparedPolicy`] in place of the store. So a command can be planned against a policy that is not stored, for
+//! example to test advice before it is printed.
 
 use std::net::IpAddr;
 
@@ -11,7 +12,8 @@ use ipnet::IpNet;
 use crate::evaluator::Changes;
 use crate::tracer::PreparedPolicy;
 
-/// It omits the bans, the contents of lists, and the facts that commands need only for their warnings.
+/// The planner's [`Source`] for a prepared policy. It omits the bans, the contents of lists, and the facts that commands need only for their
+/// warnings.
 pub struct PreparedSource<'a>(pub &'a PreparedPolicy);
 
 impl Source for PreparedSource<'_> {
@@ -54,7 +56,7 @@ impl Source for PreparedSource<'_> {
     }
 }
 
-/// Reads the terms that the planner uses: `KEY`, `!KEY` and `KEY=VALUE`.
+/// Whether labels match a list of the terms that the planner uses: `KEY`, `!KEY` and `KEY=VALUE`.
 fn is_selected(labels: &Labels, selector: &str) -> bool {
     selector.split_terminator(',').all(|term| match (term.split_once('='), term.strip_prefix('!')) {
         (Some((key, value)), _) => labels.get(key).is_some_and(|found| found == value),

@@ -31,10 +31,11 @@ pub struct PolicyOfHost<'a> {
     pub node: &'a str,
 }
 
-/// Two changes with the same keys. They hold only for the one host, and omit the bans that both policies have.
+/// Two changes with the same keys, which lead from the later policy to the earlier one and back. They are right only for the one host, and
+/// omit the bans that both policies have.
 ///
-/// Members and reported addresses are no objects, so both states have those of the later cluster. If the host has reported its own
-/// addresses only there, its earlier endpoints get them too.
+/// Members and reported addresses are no objects, so both states have those of the later cluster. If the host has reported its own addresses
+/// only there, its earlier endpoints get them too.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Replacement {
     /// Turns the later policy into one that gives the host its earlier verdicts.
@@ -50,7 +51,7 @@ struct Renaming<'a> {
 }
 
 impl Replacement {
-    /// Only the bans that are in force `now` count.
+    /// Compares the objects of two policies. Only the bans that are in force `now` count.
     pub fn new(earlier: PolicyOfHost<'_>, later: PolicyOfHost<'_>, now: Time) -> Replacement {
         let renaming = Renaming { earlier, later_name: later.node };
         let old = stored(earlier.prepared).map(|object| renaming.apply(object));
@@ -68,6 +69,7 @@ impl Replacement {
             replacement.add(key.clone(), before.cloned(), after.cloned());
         }
 
+        // The bans that differ become one block, under a name that no object has.
         let mut key = ResourceKey::global(Kind::GlobalNetworkSet, BANS_NAME);
         while old.contains_key(&key) || new.contains_key(&key) {
             key.name.push('0');
@@ -88,7 +90,8 @@ impl Replacement {
 }
 
 impl<'a> Renaming<'a> {
-    /// Labels and the selectors of policies keep the earlier name, so they still select the same endpoints.
+    /// An earlier object with the two names exchanged. Labels and the selectors of policies keep the earlier name, so they still select the
+    /// same endpoints.
     fn apply(&self, object: &'a AnyResource) -> Cow<'a, AnyResource> {
         if self.earlier.node == self.later_name {
             return Cow::Borrowed(object);
@@ -125,7 +128,7 @@ impl<'a> Renaming<'a> {
         }
     }
 
-    /// A host finds three of its objects by their names.
+    /// Exchanges the keys of the three objects that a host finds by its name: its endpoint, its configuration and its Node.
     fn exchange_key(&self, key: &ResourceKey) -> ResourceKey {
         let keys: [fn(&str) -> ResourceKey; 3] =
             [endpoint_key, configuration_key, |node| ResourceKey::global(Kind::Node, node)];
@@ -141,13 +144,14 @@ impl<'a> Renaming<'a> {
         key.clone()
     }
 
-    /// The selector of a NatPolicy sees the real name of the host, whatever label its endpoint has.
+    /// Extends the selector of a NatPolicy so that it selects the renamed host exactly if it did before. Such a selector sees the real name
+    /// of the host, whatever label its endpoint has.
     fn keep_selection(&self, nat: &AnyResource, selector: &mut String) {
-        let PolicyOfHost { prepared: policy, node, .. } = self.earlier;
+        let PolicyOfHost { prepared, node, .. } = self.earlier;
         let nat = NatPolicies::new([nat]);
-        let was_selected = !nat.of_host(node, |key| policy.object(key)).is_empty();
+        let was_selected = !nat.of_host(node, |key| prepared.object(key)).is_empty();
         let is_selected =
-            !nat.of_host(self.later_name, |key| policy.object(&self.exchange_key(key))).is_empty();
+            !nat.of_host(self.later_name, |key| prepared.object(&self.exchange_key(key))).is_empty();
 
         let host = protection::selector(self.later_name);
         match (was_selected, is_selected) {
@@ -158,7 +162,7 @@ impl<'a> Renaming<'a> {
     }
 }
 
-/// The stored objects that decide about packets. A policy derives the policies for NAT again.
+/// The stored objects that decide about packets. The policies for NAT are left out, because a prepared policy derives them itself.
 fn stored(policy: &PreparedPolicy) -> impl Iterator<Item = &AnyResource> {
     KINDS.into_iter().flat_map(|kind| policy.of_kind(kind)).filter(|object| !object.meta().is_derived)
 }
@@ -181,7 +185,8 @@ fn is_same(one: &AnyResource, other: &AnyResource) -> bool {
     one == other || content(one) == content(other)
 }
 
-/// Such an endpoint means nothing to the host, but the later cluster would give it the addresses that are reported there.
+/// Whether this is the endpoint of another host without addresses. It meant nothing to our host, but the later cluster would give it the
+/// addresses that are reported there.
 fn is_peer_without_addresses(object: &AnyResource, node: &str) -> bool {
     matches!(object, AnyResource::HostEndpoint(found) if found.spec.node != node && found.spec.expected_ips.is_empty())
 }
@@ -190,7 +195,7 @@ fn banned(bans: &[Ban], now: Time) -> BTreeSet<IpNet> {
     bans.iter().filter(|ban| ban.end.is_none_or(|end| now < end)).map(|ban| ban.net).collect()
 }
 
-/// `None` if there are no networks.
+/// A block of these networks. `None` if there are none.
 fn block<'a>(key: &ResourceKey, nets: impl Iterator<Item = &'a IpNet>) -> Option<AnyResource> {
     let mut set = GlobalNetworkSet { metadata: ObjectMeta::named(&key.name), ..GlobalNetworkSet::default() };
     set.metadata.labels.insert(BLOCK.to_owned(), "true".to_owned());

@@ -68,7 +68,7 @@ pub struct VerdictCause<'a> {
 }
 
 impl Author {
-    /// Goes by the name, so it also works for a policy that is local, on trial or deleted.
+    /// The author of a policy. Only its name is read, so this also works for a policy that is local, on trial or deleted.
     pub fn of(policy: &Reference) -> Author {
         match policy.name.as_str() {
             _ if policy.kind != Kind::GlobalNetworkPolicy.name() => Author::Yaml,
@@ -115,7 +115,7 @@ pub fn stored_key(connections: &NamedConnections) -> Option<ResourceKey> {
     }
 }
 
-/// The problem with the words for its rule, in place of any that a host has sent. `stored` is the object with its [`stored_key`].
+/// A copy of the problem with our words for its rule, which replace any that a host has sent. `stored` is the object with its [`stored_key`].
 pub fn with_rule(problem: &DropProblem, stored: Option<&AnyResource>) -> DropProblem {
     let in_sentence = match stored.and_then(title) {
         Some(title) => format!("`{title}`"),
@@ -140,9 +140,11 @@ impl VerdictCause<'_> {
             (Author::Command, None) => "a rule that is on trial, or has been removed".to_owned(),
             _ => rule(policy, self.command),
         };
+
         if let (Author::Yaml, None, Some(number)) = (Author::of(policy), self.command, self.rule) {
             text += &format!(", rule {number}");
         }
+
         match self.check {
             Some(Check::Limit) => format!("over the limit of {text}"),
             Some(check) => format!("{text} ({check})"),

@@ -1,7 +1,8 @@
-//! A network in which any packet can take any path through a host.
+//! Runs the search in a network where any packet can take any path through a host.
 //!
-//! A plan has only the cells that can occur at present. Some results must also hold after the host has got further interfaces,
-//! addresses and routes, as it does while it boots. Their search has the same conditions and decisions, but skips no cell.
+//! A plan has only the *cells* (sets of packets that the rules treat alike) that can occur with the present interfaces, addresses and routes.
+//! Some results must also hold after the host has got further ones, as it does while it boots. The search for these has the same conditions
+//! and decisions, but skips no cell.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,6 +58,7 @@ impl<'a> AnyNetwork<'a> {
                 || states.iter().any(|state| state.evaluator.leads_to_guests(name))
         };
 
+        // The two halves of a forwarded path are independent unless a rule names an interface. `UNPOLICED` stands for the other half.
         let mut interfaces = self.interfaces(states, &[]);
         let separate = Vec::from_iter(interfaces.iter().copied().filter(|name| !matters_to_other_half(name)));
         interfaces.insert(UNPOLICED);
@@ -72,7 +74,7 @@ impl<'a> AnyNetwork<'a> {
         search.space.is_complete()
     }
 
-    /// A search of all whole paths.
+    /// A search of the whole paths, from each interface to each other one.
     pub(super) fn search<'s>(&'s self, states: &'s [State<'s>], focus: &Focus) -> HostSearch<'s> {
         let interfaces = self.interfaces(states, &FUTURE_INTERFACES);
 
@@ -88,12 +90,13 @@ impl<'a> AnyNetwork<'a> {
             names.extend(evaluator.scope().into_iter().flat_map(|scope| &scope.declared).map(String::as_str));
         }
 
-        // A host can have hundreds of interfaces that the policy does not tell apart.
+        // A host can have hundreds of interfaces that the policy does not tell apart. One of each kind is enough.
         let kind_of = |name: &str| {
             let patterns = names.iter().copied().filter(|pattern| interface::matches(pattern, name));
             let roles = evaluators().map(|evaluator| evaluator.role_of(name));
             (Vec::from_iter(patterns), Vec::from_iter(roles))
         };
+
         let present = self.inventory.network.interfaces.keys().map(String::as_str);
         let mut by_kind: BTreeMap<_, BTreeSet<&str>> = BTreeMap::new();
         for name in names

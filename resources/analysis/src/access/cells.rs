@@ -1,4 +1,14 @@
-//! The result of a search: sets of first packets that a judge has given the same result.
+//! The result of a search. A *cell* is a set of first packets that the rules treat alike, and has the result of evaluating one of them.
+//!
+//! ```text
+//! PortCells     incoming, 5432/tcp
+//! └ Place       to the IPv4 addresses of the host
+//!   ├ Cell      from 10.0.0.0/24 at eth0: allowed
+//!   └ Cell      from all others at eth0: denied
+//! ```
+//!
+//! Addresses appear as *classes*, which number the groups of addresses that no rule tells apart (see `sets`). Interfaces appear as positions
+//! in the list of *links* (see `links`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +16,7 @@ use appliance_resources::address::Ranges;
 
 use super::row::Way;
 
-/// A place is compared with this many groups of places. More groups stay apart, which only makes more rows.
+/// Upper limit for the groups with which a place is compared. Further groups stay apart, which only makes more rows.
 const COMPARED_GROUPS_MAX: usize = 32;
 
 /// The connections of one way to some ports that no condition tells apart.
@@ -23,6 +33,7 @@ pub(super) struct PortCells<T> {
 pub(super) struct Place<T> {
     /// The classes of these addresses, which have one IP version.
     pub(super) at: Ranges,
+    /// For forwarded connections: the link at which they leave.
     pub(super) out_on: Option<usize>,
     pub(super) cells: Vec<Cell<T>>,
 }
@@ -59,7 +70,7 @@ impl<T: Ord> PortCells<T> {
         }
     }
 
-    /// Whether the rows of other ports are true for these too.
+    /// Whether the rows for the ports of `other` are true for these ports too.
     pub(super) fn is_described_by(&self, other: &PortCells<T>) -> bool {
         let agrees = |place: &Place<T>| {
             let is_same = |one: &&Place<T>| one.out_on == place.out_on && one.at.overlaps(&place.at);
@@ -69,7 +80,7 @@ impl<T: Ord> PortCells<T> {
         results(&self.places).is_subset(&results(&other.places)) && self.places.iter().all(agrees)
     }
 
-    /// Joins the places that can share a row.
+    /// Groups the places that can share a row, because their peers get the same results.
     pub(super) fn groups(&self) -> Vec<Vec<&Place<T>>> {
         // Most ports have just one place for each IP version.
         if let [one, other] = &self.places[..]
@@ -111,7 +122,7 @@ impl<T: Ord> Place<T> {
         })
     }
 
-    /// The cells are sorted by their link.
+    /// The cells at one link. This relies on the order in which [`Cell::joined`] leaves them.
     fn at_link(&self, link: usize) -> impl Iterator<Item = &Cell<T>> {
         let first = self.cells.partition_point(|cell| cell.link < link);
         self.cells[first..].iter().take_while(move |cell| cell.link == link)

@@ -1,4 +1,7 @@
-//! What a change of policy does: the rows that differ between the tables before and after it.
+//! Calculates the *plan* of a change of policy: the rows of the table of access that differ before and after it.
+//!
+//! A row says who reaches one service, so a changed row reads like "5432/tcp: anyone before, only 10.0.0.0/24 afterwards". Hosts with equal
+//! rows form one group.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -104,6 +107,7 @@ impl AccessChange {
 }
 
 impl ChangeScope {
+    /// Searches these hosts, and returns one group for those that are alike.
     fn compare(
         &self,
         states: [&PreparedPolicy; 2],
@@ -121,7 +125,7 @@ impl ChangeScope {
 
         let unfinished = || HostGroup { unknown: [Unknown::LimitReached].into(), ..HostGroup::default() };
         let mut groups = Vec::new();
-        for (hosts, group) in search.run(hosts, |host| HostGroup::of(host, ways)) {
+        for (hosts, group) in search.run(hosts, |host| HostGroup::from_search(host, ways)) {
             let mut group = group.unwrap_or_else(unfinished);
 
             // The hosts of a group can have different programs at the ports that the change does not concern.
@@ -136,6 +140,7 @@ impl ChangeScope {
         groups
     }
 
+    /// The packets to evaluate at a host: those of the changed rules, and the ports for the unchanged rows. `None` if nothing changes there.
     fn focus(&self, states: &[State<'_>], inventory: &Inventory) -> Option<Focus> {
         let mut focus = Focus::on_change(states, &|_| false)?;
         if let Some(ports) = &self.ports {
@@ -151,7 +156,7 @@ impl ChangeScope {
 
 impl HostGroup {
     /// The rows of one host, without its name.
-    fn of(search: &HostSearch<'_>, ways: &[Way]) -> HostGroup {
+    fn from_search(search: &HostSearch<'_>, ways: &[Way]) -> HostGroup {
         let mut group = HostGroup::default();
         for way in ways {
             let cells = search.decisions(*way);
@@ -178,6 +183,7 @@ impl HostGroup {
 }
 
 impl Content {
+    /// The content of the row for some places. `None` if they are unchanged and not open for incoming connections.
     fn of(
         search: &HostSearch<'_>,
         cells: &PortCells<[AccessDecision; 2]>,

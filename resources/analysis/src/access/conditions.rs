@@ -1,6 +1,10 @@
 //! Collects the conditions that can decide about the first packets of a host: those of its rules, its built-in checks and its NAT.
 //!
-//! Two packets on one path get the same decision if the same conditions are true for them. A needless condition only costs time.
+//! A *condition* is a set of packets, such as "to 5432/tcp from 10.0.0.0/24" for a rule with these flags. Two packets on one path get the
+//! same decision if the same conditions are true for them, so the search needs only one of the two. A needless condition only costs time.
+//!
+//! The evaluator describes these sets as [`Region`]s. A [`Condition`] is the same in the numbers of the search. It is *in focus* if the
+//! search must visit its packets, for example because its rule has changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +27,8 @@ use crate::evaluator::{AddressSet, AddressUnion, Dimension, PlacedRule, Region};
 /// If more rules than this differ only in their addresses, they count as one. A thousand denied clients then need one packet.
 const SIMILAR_RULES_MAX: usize = 64;
 
-/// A rule for all ports adds a share to the row of each other rule. Similar rules that would add more shares than this also count as one.
+/// Similar rules also count as one if they would add more *shares* than this to the table. A share is the part of a row for the peers with
+/// one decision, and a rule for all ports adds one to the row of each other rule.
 const SHARES_MAX: usize = 4_096;
 
 /// The positions in [`Condition::ends`].
@@ -55,7 +60,7 @@ pub(super) struct Collector<'a> {
     pub(super) names: &'a DnsNames,
     pub(super) sets: SetList,
     pub(super) similar: SimilarRules,
-    /// The results of [`Collector::of_filters`], which NAT needs again.
+    /// The cached results of [`Collector::of_filters`], which NAT needs again.
     pub(super) filters: BTreeMap<(Way, Ranges), Vec<Condition>>,
 }
 
@@ -119,7 +124,7 @@ impl Collector<'_> {
         conditions
     }
 
-    /// The conditions for the packets whose replies are in a region.
+    /// The conditions for the first packets whose replies are in a region. Untracked policy filters replies too.
     fn of_requests(&mut self, region: &Region, is_in_focus: bool) -> [Condition; 2] {
         region.requests().map(|region| Condition { is_in_focus, ..self.condition(&region) })
     }
@@ -145,6 +150,8 @@ impl Collector<'_> {
     /// The regions of neighbouring rules with the same effect, and whether each is in the focus.
     fn rule_regions(&mut self, series: &[PlacedRule<'_>], rule_count: usize) -> Vec<(Region, bool)> {
         let mut regions = Vec::new();
+
+        // Rules that name only the addresses of one end, by all else that they match.
         let mut similar: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (placed, family) in series.iter().flat_map(|placed| Family::ALL.map(|family| (placed, family))) {
             let mut own = placed.rule.regions(family);
@@ -247,6 +254,7 @@ impl Collector<'_> {
         conditions
     }
 
+    /// The condition for these ports with these addresses at one end, which is [`SOURCE`] or [`DESTINATION`].
     pub(super) fn with_end(&mut self, ports: Ranges, end: usize, addresses: &AddressUnion) -> Condition {
         let mut condition = Condition::of_ports(ports);
         condition.ends[end] = Some(self.sets.add(addresses));
@@ -266,7 +274,7 @@ impl Collector<'_> {
     }
 }
 
-/// The stages `published` and `output-translated` repeat the policies of others.
+/// The stages whose rules can decide about a way. `published` and `output-translated` are left out, because they repeat the policies of others.
 fn stages(way: Way) -> &'static [Stage] {
     match way {
         Way::Incoming => &[Stage::UntrackedIngress, Stage::PreDnat, Stage::Input, Stage::WorkloadToHost],

@@ -1,7 +1,10 @@
-//! Sums up the cells for some peers and some addresses, such as the broadcasts of the neighbours to one socket.
+//! Answers whether all, some or none of a group of connections pass, such as those from the neighbours at `eth0` to one socket.
 //!
-//! The cells are those of the table and the plan, but an excerpt can also have addresses for which the table has no row. Only the
-//! first packet counts here, because a socket receives it even if the policy denies the reply.
+//! Such a group is an *excerpt* of the cells that the table and the plan use, and `exposure` describes each socket with them. [`Excerpts`]
+//! prepares the ports of a host, [`PortExcerpts`] one port, and [`PortExcerpts::between`] returns the [`Summary`] for some peers and
+//! addresses. These can include addresses for which the table has no row, such as broadcasts.
+//!
+//! Only the first packet counts here, because a socket receives it even if the policy denies the reply.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,7 +32,7 @@ pub(crate) struct Excerpts<'a> {
     /// One state, or those before and after a change.
     states: &'a [State<'a>],
     space: Space<'a>,
-    /// Most ports are asked about the same ranges, and the samples of a long list take time.
+    /// The cached samples of each list of ranges. Most ports are asked about the same ranges, and the samples of a long list take time.
     samples: RefCell<BTreeMap<FamilyRanges, Rc<Samples>>>,
 }
 
@@ -82,7 +85,7 @@ impl<'a> Excerpts<'a> {
         Excerpts { states, space, samples: RefCell::default() }
     }
 
-    /// The port must be one of those that [`Excerpts::new`] has got.
+    /// The cells of one port, which must be among those that [`Excerpts::new`] has got.
     pub(crate) fn of_port(&self, way: Way, protocol: u8, port: u16) -> PortExcerpts<'_> {
         let number = port_number(protocol, port);
         let conditions = self.space.conditions_for(way, number);
@@ -257,7 +260,8 @@ impl Excerpt<'_> {
 }
 
 impl Summary {
-    /// If some peers pass, those whose packets miss the service count as failing. That happens at a forward for only some clients.
+    /// The summary of the cells at one address. If some peers pass, those whose packets miss the service count as failing. That happens at a
+    /// forward for only some clients.
     fn of_place(place: &Place<Summary>) -> Summary {
         let mut summary = Summary::default();
         for cell in &place.cells {

@@ -1,4 +1,7 @@
-//! Lets a judge see each cell that a change concerns, and describes the connections for each of its results.
+//! Runs the search with a caller's own *judge*: a function that gets one packet of each cell and returns any number of results for it.
+//!
+//! The cells with the same result are then described like a row of the table, by their ports, peers and addresses. For example, the judge of
+//! `effects` returns "this Deny comes first", and gets back "for 5432/tcp from 10.0.0.9".
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,15 +25,17 @@ pub(crate) struct Found<T> {
     pub(crate) result: T,
     pub(crate) way: Way,
     pub(crate) ports: Vec<Ports>,
+    /// The addresses of the host, or the servers of forwarded connections.
     pub(crate) at: Addresses,
     pub(crate) out_on: Vec<String>,
     pub(crate) peers: Peers,
 }
 
-/// Calls `each` once for the hosts that are alike, unless nothing differs or is stated there. Blocks are left out.
+/// Calls `each` once for each group of hosts that are alike, and returns the groups with their results. Blocks are left out.
 ///
-/// The states are those before and after a change, and perhaps a third one with all stated policies. The hosts whose search has reached
-/// a limit have no result.
+/// `states` has the policy before and after a change, and perhaps a third one with all *stated* policies: those whose rules the author of the
+/// change expects to have or lose an effect. A host is skipped if none of its rules differs or is stated. A group whose search has reached a
+/// limit has no result.
 pub(crate) fn search_hosts<R>(
     states: &[&PreparedPolicy],
     hosts: &[&str],
@@ -54,13 +59,16 @@ pub(crate) fn search_hosts<R>(
 }
 
 impl HostSearch<'_> {
-    /// The judge gets the first packet of each cell in the focus, as each state translates and routes it.
+    /// The connections for each result of the judge. The judge gets the first packet of each cell in the focus, as each state translates and
+    /// routes it.
     pub(crate) fn find<T: Clone + Ord>(&self, judge: &dyn Fn(Way, &[Packet]) -> Vec<T>) -> Vec<Found<T>> {
         let mut ports_of: BTreeMap<Found<T>, Vec<Ranges>> = BTreeMap::new();
         for way in Way::ALL {
             let in_focus =
                 |packets: &[Packet], is_in_focus| if is_in_focus { judge(way, packets) } else { Vec::new() };
             let all = self.cells(way, &in_focus);
+
+            // The cells of the ports that no rule names. Other ports that behave like them share their description.
             let usual = all.iter().find(|cells| has_most_protocols(&cells.ports));
             let of_usual = usual.map(|cells| self.found_in(cells)).unwrap_or_default();
 

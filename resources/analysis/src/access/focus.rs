@@ -1,4 +1,7 @@
-//! The part of a host's packets that a search must judge. Most changes concern few ports, and the rules for all others are skipped.
+//! Limits a search to the packets that matter, its *focus*.
+//!
+//! After `allow 443/tcp`, only the packets of that rule can have another verdict, so the search skips all other ports and their rules. The
+//! table of a host, and a change of more than rules, have everything in focus.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +21,7 @@ use crate::evaluator::{Difference, Rule, without_same_ends};
 pub(crate) struct Focus {
     /// Whether each packet is meant.
     is_everything: bool,
-    /// The rules whose packets are meant.
+    /// The rules whose packets are meant, by their addresses in the evaluators.
     rules: BTreeSet<*const Rule>,
     /// The ports of those rules, whatever their protocol.
     spans: Vec<Range>,
@@ -39,7 +42,8 @@ impl Focus {
         Focus { ports, ..Focus::default() }
     }
 
-    /// What differs between the first two states, and the rules of the stated policies in the last one. `None` if that is nothing.
+    /// The packets of the rules that differ between the first two states, and of the policies in the last state for which `is_stated` is
+    /// true. `None` if there are none.
     pub(super) fn on_change(states: &[State<'_>], is_stated: &dyn Fn(&ResourceKey) -> bool) -> Option<Focus> {
         let [before, after, ..] = states else { return Some(Focus::everything()) };
         let Some(changed) = Difference::of_host(&before.evaluator, &after.evaluator).rules else {
@@ -52,7 +56,7 @@ impl Focus {
         Focus::on_rules(rules, before, after)
     }
 
-    /// The part of a change that can let more pass. A new Deny and the removal of an Allow cannot, however many there are.
+    /// The packets of those changed rules that can let more pass. A new Deny and the removal of an Allow cannot, however many there are.
     pub(super) fn on_opening([before, after]: &[State<'_>; 2]) -> Option<Focus> {
         let Some(changed) = Difference::of_host(&before.evaluator, &after.evaluator).rules else {
             return Some(Focus::everything());
@@ -80,7 +84,7 @@ impl Focus {
         })
     }
 
-    /// Any change of our NAT can change what the host forwards.
+    /// Whether all packets of a way are in focus. That holds for forwarding after any change of our NAT, which can change what the host forwards.
     pub(super) fn has_all(&self, way: Way) -> bool {
         self.is_everything || (way == Way::Forwarded && !self.nat.is_empty())
     }
@@ -89,6 +93,7 @@ impl Focus {
         self.rules.contains(&std::ptr::from_ref(rule))
     }
 
+    /// Whether the packets of a DNAT rule are in focus. Those of another program's rule are after any change of our NAT.
     pub(super) fn has_nat_rule(&self, rule: &NatRule) -> bool {
         if rule.table != OWN_NAT_TABLE {
             return !self.nat.is_empty();
@@ -119,6 +124,7 @@ impl Focus {
     }
 }
 
+/// The ports to which a rule translates.
 fn new_ports(rule: &NatRule) -> impl Iterator<Item = u16> {
     rule.targets().filter_map(|target| target.port)
 }

@@ -1,7 +1,8 @@
-//! What a change lets through at one host, in its present network or in any later one.
+//! Finds the connections that a change newly admits at one host, in its present network or in any later one. `openings` uses this to decide
+//! whether another store would open the host.
 //!
-//! The cells and their decisions are those of an [`AccessChange`](super::AccessChange). They are not arranged as rows, so the limit for
-//! rows cannot make the result unknown for a change that closes many ports.
+//! The search is that of an [`AccessChange`](super::AccessChange). But its results are not arranged as rows, so the limit for rows cannot
+//! make the result unknown for a change that closes many ports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,6 +38,7 @@ pub(crate) struct Gains {
 }
 
 impl Gains {
+    /// Compares the policies before and after a change. `present` is the network that the host has now.
     pub(crate) fn new(policies: [&PreparedPolicy; 2], host: &str, present: &HostNetwork) -> Gains {
         Gains::search(policies, host, present, &Focus::on_opening)
     }
@@ -82,8 +84,10 @@ impl Gains {
         gains
     }
 
-    /// Another program can translate a dialled address later, to any target. So no other rule is certain to replace one for such an
-    /// address: each lost Deny counts as a gain, and so does each new Allow on a host that has closed forwarding.
+    /// Adds the gains from the rules with `--address`, which match the address that a client has dialled before NAT.
+    ///
+    /// Another program can translate such an address later, to any target, so no other rule is certain to replace one of these. Therefore
+    /// each lost Deny counts as a gain, and so does each new Allow on a host that has closed forwarding.
     fn add_dialled(&mut self, [before, after]: &[State<'_>; 2]) {
         let earlier = rules_before_nat(before);
         let later = rules_before_nat(after);
@@ -103,6 +107,7 @@ impl Gains {
         }
     }
 
+    /// Adds the gains of a search with the routes and the NAT of this network, if it has any NAT.
     fn add_translated(
         &mut self,
         policies: [&PreparedPolicy; 2],

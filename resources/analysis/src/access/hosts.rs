@@ -1,7 +1,7 @@
-//! Searches many hosts, once for all that are alike.
+//! Runs the search for many hosts, but only once for each group of hosts that are alike. A hundred web servers usually need one search.
 //!
-//! Hosts are alike if they have the same policy, the same interfaces and the same programs at the changed ports, and if no condition
-//! tells their addresses or their neighbours apart.
+//! Hosts are alike if they have the same policy, the same interfaces and the same programs at the changed ports, and if no rule tells their
+//! addresses or their neighbours apart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -20,6 +20,7 @@ use crate::tracer::{HostOutline, PreparedPolicy};
 pub(super) struct ClusterSearch<'a> {
     /// The states before and after a change, and perhaps further ones.
     pub(super) states: &'a [&'a PreparedPolicy],
+    /// The networks and listeners that the hosts have sent.
     pub(super) inventories: &'a BTreeMap<String, Inventory>,
     /// Whether blocks count if they differ between the states. Equal blocks never count.
     pub(super) compares_blocks: bool,
@@ -33,11 +34,12 @@ type FocusOf<'a> = &'a dyn Fn(&[State<'_>], &Inventory) -> Option<Focus>;
 /// A host that has not been searched yet.
 struct Pending<'a> {
     name: &'a str,
-    /// Its policy in each state.
+    /// A summary of its policy in each state, which is equal for hosts with the same policy.
     outlines: Vec<HostOutline<'a>>,
     facts: Facts<'a>,
     addresses: Vec<IpAddr>,
     routes: &'a [Route],
+    /// The listening programs, by port number.
     programs: BTreeMap<u128, String>,
 }
 
@@ -97,7 +99,8 @@ impl<'a> ClusterSearch<'a> {
         found.iter().chain(&pending).map(|host| host.name.to_owned()).collect()
     }
 
-    /// `search` is that of the first host, and `changed` has the port numbers at which rows can differ.
+    /// Whether the result for `first` also holds for `other`. `search` is that of the first host, and `changed` has the port numbers at which
+    /// rows can differ.
     fn are_alike(
         &self,
         first: &Pending<'_>,

@@ -1,4 +1,5 @@
-//! The network and the listeners of a host at one moment.
+//! The *inventory* of a host: its network and its listening sockets at one moment. A host sends it when a member needs its table of access.
+//! For a host that does not respond, the stored description of its network or an assumed one takes its place.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -81,7 +82,7 @@ impl Inventory {
         Inventory { network, link_local, listeners, at_loopback, groups, ..Inventory::default() }.bounded()
     }
 
-    /// The same within the limits. The member that asks applies them again, because a restricted host can send anything.
+    /// Shortens the inventory to the limits. The member that asks does that again, because a restricted host can send anything.
     #[must_use]
     pub fn bounded(mut self) -> Inventory {
         self.network = self.network.summary();

@@ -1,7 +1,8 @@
-//! Arranges cells as the rows that a person wants to read.
+//! Arranges the cells of a search as the rows that a person wants to read.
 //!
-//! The ports that are treated like those without any rule share one row, unless a program listens there. Neighbouring ports with equal
-//! rows become a range.
+//! The ports that are treated like those without any rule share the row "all other ports", unless a program listens there. Neighbouring ports
+//! with equal rows become a range. A port gets several rows if its *places* differ, which are the addresses of the host or, for forwarded
+//! connections, the servers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::repeat_n;
@@ -27,6 +28,7 @@ impl HostSearch<'_> {
         all: &[PortCells<T>],
         content: impl Fn(&PortCells<T>, &[&Place<T>]) -> Option<C>,
     ) -> Vec<(Target, C)> {
+        // The `listed` ports always get a row of their own: those with a program, and ping.
         let mut programs = BTreeMap::new();
         let mut listed = Ranges::default();
         if all.iter().all(|cells| cells.way == Way::Incoming) {
@@ -34,6 +36,8 @@ impl HostSearch<'_> {
             listed = Ranges::of(programs.keys().copied().chain([PING]));
         }
         let unlisted = listed.complement();
+
+        // The cells of the ports that no rule names.
         let usual = all.iter().find(|cells| has_most_protocols(&cells.ports));
 
         let mut others = Vec::new();
@@ -84,6 +88,7 @@ impl HostSearch<'_> {
         }
     }
 
+    /// One row for each group of places. The caller fills in the ports.
     fn rows_without_ports<T: Ord, C: Clone + Ord>(
         &self,
         cells: &PortCells<T>,

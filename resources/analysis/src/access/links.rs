@@ -1,4 +1,7 @@
-//! The addresses that can occur in the packets of a host: its own, and those of the peers behind each interface.
+//! Finds the addresses that can occur in the packets of a host: its own, and those of the peers behind each interface.
+//!
+//! The search visits only these, so a table does not list clients at an interface where they cannot arrive. A [`Link`] is one interface with
+//! its peers. The addresses are [`Samples`]: one for each group of addresses that the rules treat alike.
 
 use std::collections::BTreeSet;
 
@@ -40,6 +43,7 @@ pub(super) struct Link {
 }
 
 impl Links {
+    /// The links of a host with its present routes.
     pub(super) fn new(inventory: &Inventory, states: &[State<'_>], sets: &Sets) -> Links {
         let network = &inventory.network;
         let local = network.routing.routes.iter().filter(|route| route.kind == RouteKind::Local);
@@ -60,6 +64,8 @@ impl Links {
 
         let by_interface = sides.chunk_by(|one, next| one.interface == next.interface);
         let mut all = Vec::from_iter(by_interface.map(|sides| Link::routed(sides, states, sets)));
+
+        // Add the interfaces that only the policy names.
         for name in BTreeSet::from_iter(states.iter().flat_map(|state| state.evaluator.named_interfaces())) {
             let is_port = network.interfaces.get(name).is_some_and(|found| found.port_of.is_some());
             if name != LOOPBACK
@@ -88,7 +94,7 @@ impl Links {
         Links { own, all, follows_routes: true }
     }
 
-    /// Any address can belong to the host, or be behind any of these interfaces.
+    /// Links without routes: any address can belong to the host, or be behind any of these interfaces.
     pub(super) fn without_routes(interfaces: &BTreeSet<&str>, states: &[State<'_>], sets: &Sets) -> Links {
         let any = ByFamily::from_fn(|family| sets.samples(family.addresses().as_slice(), family));
 
@@ -154,7 +160,7 @@ impl Link {
         }
     }
 
-    /// Any peer may be behind such an interface, unless it is that of a workload.
+    /// The link for an interface that the policy names and no route uses. Any peer may be behind it, unless it belongs to a workload.
     fn expected(name: &str, sides: &[Side<'_>], states: &[State<'_>], sets: &Sets) -> Link {
         let workload = workload_name(name, states);
         let samples = |family| {

@@ -1,4 +1,8 @@
-//! Who can reach what on a host, and what a change of policy does to that.
+//! Calculates who can reach what on a host, and what a change of policy does to that.
+//!
+//! There are too many packets to try each. So the search divides the first packets of a host into *cells*, within which no rule makes a
+//! difference, and evaluates one packet of each. With `allow 5432/tcp --from 10.0.0.0/24`, the port 5432 has two cells: the clients in that
+//! network, and all others. The peers of a row thus come from verdicts, and labels and lists only give them names.
 //!
 //! ```text
 //!   policy ────► state ─► conditions, sets ─► space ─┐                              ┌─► table: one state
@@ -6,15 +10,20 @@
 //!   inventory ─► sides ─► links ─────────────────────┘                              └─► findings: a judge's results
 //! ```
 //!
-//! The search divides the first packets of a host into *cells*, within which no condition differs, and evaluates one packet of each. So
-//! the peers of a row come from verdicts, and labels and lists only name them. `focus` limits the search to the ports that a change
-//! concerns, `hosts` runs it once for all hosts that are alike, and `layout` arranges the rows.
+//! The files share these terms:
 //!
-//! `walk` goes through the cells of one port, for `search` and for `excerpt`. An excerpt sums up the cells of one socket or one forwarded
-//! path, which is the form that the released formats of `exposure` need.
+//! * A *state* is one version of the policy, such as that before a change (`state`).
+//! * A *way* is incoming, outgoing or forwarded. A *peer* is the client, or the server of an outgoing connection (`row`).
+//! * A *condition* is a set of packets that a rule or a built-in check treats alike (`conditions`).
+//! * A *class* is a number for all addresses that no condition tells apart (`sets`).
+//! * A *port number* combines a protocol and a port (`ports`).
+//! * A *link* is an interface with the peers behind it (`links`). A *place* is the other end: an address of the host, or a server behind it.
+//! * The *focus* is the part of the packets that a search must visit, such as the ports of the changed rules (`focus`).
+//! * A *judge* is a function that gets one packet of each cell, and returns a result for the cell (`search`).
 //!
-//! `any_network` lets the search visit the cells that cannot occur at present too. `gains` uses it to find out whether a change opens
-//! anything at a host.
+//! `hosts` runs the search once for all hosts that are alike, and `layout` arranges the rows. `walk` goes through the cells of one port, for
+//! `search` and for `excerpt`, which sums up the cells of one socket for `exposure`. `any_network` lets the search visit the cells that
+//! cannot occur at present too, and `gains` uses it to find out whether a change opens anything.
 //!
 //! `row`, `ports`, `peers` and `decision` have the types of the API, each with its words for people.
 

@@ -1,7 +1,10 @@
-//! Describes some cells as briefly as possible, with the address sets that the rules name.
+//! Describes the peers and addresses of some cells as briefly as possible, as in `role=web except 10.0.0.9 on eth0`.
 //!
-//! A description must have all wanted cells and none of the others. Packets that cannot occur do not matter, so it names an IP
-//! version, an interface or a source port only if that makes a difference.
+//! The search knows addresses only as *classes*, which number the groups of addresses that no rule tells apart. This file covers the *wanted*
+//! classes, such as those of the admitted clients, with the address sets that the rules name, and uses plain networks for the rest.
+//!
+//! A description must have all wanted cells and none of the others. Packets that cannot occur do not matter, so it names an IP version, an
+//! interface or a source port only if that makes a difference.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +17,7 @@ use super::peers::{Addresses, Group, Peers, PeersPart};
 use super::search::HostSearch;
 use super::sides::stranger;
 
-/// Upper limit for the cells of a description that is kept for other ports.
+/// Upper limit for the cells of a description that is cached for other ports.
 const KEPT_CELLS_MAX: usize = 16;
 
 /// Describes the cells of some ports.
@@ -24,14 +27,14 @@ pub(super) struct Namer<'a> {
     sets: Vec<Candidate<'a>>,
 }
 
-/// The classes of a set, and its group.
+/// A set that a description can use: its classes, and its name with its networks.
 type Candidate<'a> = (&'a Ranges, &'a Group);
 
 /// Some classes at one link, and whether they are wanted.
 type Mark<'a> = (Option<usize>, &'a Ranges, bool);
 
 impl<'a> Namer<'a> {
-    /// With a `state`, labels and lists have only the meaning that they have there.
+    /// With a `state`, it uses only the labels and lists that have their meaning in that state of the policy.
     pub(super) fn new<T>(
         search: &'a HostSearch<'a>,
         cells: &PortCells<T>,
@@ -63,7 +66,7 @@ impl<'a> Namer<'a> {
         after
     }
 
-    /// The addresses and the leaving interfaces of some places among all. Each pair needs a row.
+    /// Describes the `wanted` places among `all` by their addresses and leaving interfaces. Each pair needs a row.
     pub(super) fn places<T>(&self, wanted: &[&Place<T>], all: &[Place<T>]) -> Vec<(Addresses, Vec<String>)> {
         let wanted = BTreeSet::from_iter(wanted.iter().copied().map(std::ptr::from_ref));
         let marks =
@@ -72,7 +75,7 @@ impl<'a> Namer<'a> {
         self.at_links(&Vec::from_iter(marks))
     }
 
-    /// The peers whose result is wanted.
+    /// Describes the peers whose result is wanted.
     pub(super) fn peers<T>(&self, places: &[&Place<T>], is_wanted: impl Fn(&T) -> bool) -> Peers {
         let cells: Vec<&Cell<T>> = places.iter().flat_map(|place| &place.cells).collect();
         if cells.len() > KEPT_CELLS_MAX {
@@ -90,6 +93,7 @@ impl<'a> Namer<'a> {
     }
 
     fn peers_of_cells<T>(&self, cells: &[&Cell<T>], is_wanted: impl Fn(&T) -> bool) -> Peers {
+        // Describe each range of source ports alone, and then join the ranges with the same description.
         let mut pieces =
             partition((0, u16::MAX.into()), cells.iter().flat_map(|cell| cell.source_ports.iter()));
         pieces.retain(|(first, _)| cells.iter().any(|cell| cell.source_ports.has(*first)));
@@ -112,7 +116,8 @@ impl<'a> Namer<'a> {
         Peers(parts.collect())
     }
 
-    /// Only the classes that are wanted at one link and not at another need the names of links.
+    /// Describes the wanted classes, as addresses with the names of their interfaces. Only the classes that are wanted at one link and not at
+    /// another need such names.
     fn at_links(&self, marks: &[Mark<'_>]) -> Vec<(Addresses, Vec<String>)> {
         if marks.iter().all(|(_, _, is_wanted)| *is_wanted) {
             return vec![Default::default()];
@@ -145,7 +150,7 @@ impl<'a> Namer<'a> {
         parts
     }
 
-    /// A description, and all classes that it has.
+    /// A description with all `wanted` classes and no `unwanted` one, and all classes that it includes.
     fn addresses(&self, wanted: &Ranges, unwanted: &Ranges) -> (Addresses, Ranges) {
         if unwanted.is_empty() {
             return (Addresses::default(), Ranges::all());
@@ -205,7 +210,7 @@ impl<'a> Namer<'a> {
     }
 }
 
-/// The groups of sets that have as many wanted classes as possible and no unwanted one, and all of their classes.
+/// Chooses sets that have as many wanted classes as possible and no unwanted one. Returns their groups, and all of their classes.
 fn cover(sets: &[Candidate<'_>], wanted: &Ranges, unwanted: &Ranges) -> (Vec<Group>, Ranges) {
     let found = chosen(sets.iter().copied().filter(|(classes, _)| !classes.overlaps(unwanted)), wanted);
     let mut groups = Vec::from_iter(found.iter().map(|(_, group)| (*group).clone()));
@@ -234,7 +239,7 @@ fn version_group(family: Family) -> Group {
     }
 }
 
-/// The number of items in the text. A name that has two meanings, as before and after a change, makes a text useless.
+/// The number of items in the text of a description. One in which a name has two meanings, as before and after a change, counts as endless.
 fn length(Addresses { only, except }: &Addresses) -> usize {
     if only.iter().any(|one| one.name.is_some() && except.iter().any(|other| other.name == one.name)) {
         return usize::MAX;

@@ -1,4 +1,7 @@
-//! The conditions that NAT and routing add. Rows have the ports that clients connect to, but most rules see the ports after NAT.
+//! Collects the conditions that NAT and routing add to those of the rules (see `conditions`).
+//!
+//! A row has the port that clients *dial*, but most rules see the port after NAT. If DNAT sends port 8080 to port 80 of a container, a rule
+//! for port 80 tells the clients of port 8080 apart. So the conditions of that rule are copied to the dialled port.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +18,7 @@ use super::state::State;
 use crate::evaluator::AddressUnion;
 
 impl Collector<'_> {
-    /// Masquerading depends on the client and the server, and so can the route and the way through a bridge.
+    /// The conditions for the addresses on which masquerading, the choice of a route, or the way through a bridge depends.
     pub(super) fn of_forwarding(&mut self, state: &State<'_>) -> Vec<Condition> {
         let mut sets: BTreeSet<(usize, Vec<IpNet>)> = BTreeSet::new();
         for nat in &state.network.own_nat {
@@ -54,6 +57,7 @@ impl Collector<'_> {
             return Vec::new();
         }
 
+        // The conditions that a translated packet meets, at the host itself and when it is forwarded.
         let mut later = [Way::Incoming, Way::Forwarded].map(|way| self.of_filters(way, ports));
         for conditions in &mut later {
             // NAT gives all packets the same destination. Without `is_of_rule`, the search skips clients that cannot reach the host.
@@ -65,8 +69,9 @@ impl Collector<'_> {
             conditions.dedup();
         }
 
-        // Many services of Kubernetes have the same ports, and differ only in their addresses.
-        let mut ways = BTreeSet::new();
+        // Each distinct translation: the dialled ports, whether the packet stays at the host, and its new port. Many services of Kubernetes
+        // have the same, and differ only in their addresses.
+        let mut translations = BTreeSet::new();
         let mut conditions = Vec::new();
         for rule in rules {
             let dialled =
@@ -81,15 +86,15 @@ impl Collector<'_> {
             // The address after NAT decides whether a packet meets the rules for the host or those for forwarding.
             let stays =
                 |target: &NatTarget| target.address.is_none_or(|to| self.states[0].network.is_own(to));
-            ways.extend(rule.targets().map(|target| (dialled.clone(), stays(target), target.port)));
-            ways.extend(rule.target.is_none().then_some((dialled, true, None)));
+            translations.extend(rule.targets().map(|target| (dialled.clone(), stays(target), target.port)));
+            translations.extend(rule.target.is_none().then_some((dialled, true, None)));
 
             // With a set for the targets, a host that has such an address gets a search of its own.
             self.sets.add(&rule.targets().filter_map(|target| target.address).map(IpNet::from).collect());
         }
 
         let [incoming, forwarded] = &later;
-        for (dialled, stays, new_port) in ways {
+        for (dialled, stays, new_port) in translations {
             conditions.extend(before_nat(if stays { incoming } else { forwarded }, new_port, &dialled));
         }
         conditions

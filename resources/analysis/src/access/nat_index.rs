@@ -1,4 +1,5 @@
-//! Finds the DNAT rules that can concern a packet. A node of Kubernetes has thousands of others.
+//! An index of a host's DNAT rules by port and address. A node of Kubernetes has thousands of such rules, and the search must not compare
+//! each of its packets with all of them.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -19,7 +20,7 @@ impl NatIndex {
         NatIndex(positions)
     }
 
-    /// Those of the indexed rules that name only this port, or several.
+    /// The rules that name only this port, or that are not limited to one port. `rules` must be the list from which the index was made.
     pub(super) fn rules_for_port<'a>(
         &self,
         rules: &'a [NatRule],
@@ -33,7 +34,7 @@ impl NatIndex {
             .filter_map(|position| rules.get(*position))
     }
 
-    /// Those of the indexed rules that can match this destination, in their order.
+    /// The rules that can match this destination, in their order. `rules` must be the list from which the index was made.
     pub(super) fn rules_for<'a>(&self, rules: &'a [NatRule], destination: SocketAddr) -> Vec<&'a NatRule> {
         let (port, address) = (Some(destination.port()), Some(destination.ip()));
         let keys = [(port, address), (port, None), (None, address), (None, None)];

@@ -99,7 +99,7 @@ impl Addresses {
         all([is_meant, is_in(&self.except).map(Not::not)])
     }
 
-    /// `everybody` is the word for all addresses, and `limit` the number of items after which a list is cut.
+    /// The addresses in words. `everybody` is the word for all addresses, and `limit` the number of items after which a list is cut.
     pub fn text(&self, everybody: &str, limit: usize) -> String {
         let mut text =
             if self.only.is_empty() { everybody.to_owned() } else { groups_text(&self.only, limit) };
@@ -144,7 +144,7 @@ impl fmt::Display for Peers {
 }
 
 impl PeersPart {
-    /// `limit` is the number of items after which a list is cut.
+    /// The peers in words. `limit` is the number of items after which a list is cut.
     pub fn text(&self, limit: usize) -> String {
         let range_text = |(first, last): &(u16, u16)| {
             if first == last { first.to_string() } else { format!("{first}-{last}") }

@@ -1,6 +1,7 @@
-//! The ports or the protocol of a row.
+//! The ports or the protocol of a row, such as `22/tcp`, `ping` or "all other ports".
 //!
-//! A search needs sets of them, so each pair of a protocol and a port or ICMP type also has a *port number*.
+//! The search needs sets of these. So each pair of a protocol and a port or ICMP type also has a *port number*, `protocol << 16 | port`. Ping
+//! has the same number in both IP versions, so that it gets one row.
 
 use std::fmt;
 
@@ -131,7 +132,7 @@ impl fmt::Display for Ports {
     }
 }
 
-/// `port` is the type of an ICMP message, and 0 for a protocol without ports.
+/// The port number of a protocol and a port. `port` is the type of an ICMP message, and 0 for a protocol without ports.
 pub(super) fn port_number(protocol: u8, port: u16) -> u128 {
     if (protocol, port) == (ICMP_V6, ECHO_REQUEST_V6.into()) {
         PING
@@ -160,7 +161,7 @@ pub(super) fn icmp_responses() -> Ranges {
     Ranges::of(types.into_iter().flatten()).without(&all_port_numbers())
 }
 
-/// Whether a set has the protocols that no rule names.
+/// Whether a set has more than half of all protocols. That identifies the set of the ports and protocols that no rule names.
 pub(super) fn has_most_protocols(numbers: &Ranges) -> bool {
     numbers.iter().filter(|(first, _)| split(*first).1 == 0).count() > usize::from(u8::MAX / 2)
 }
@@ -203,7 +204,7 @@ pub(super) fn message(number: u128, source_port: u16, family: Family) -> Option<
     })
 }
 
-/// The protocol and the port.
+/// The protocol and the port of a port number.
 pub(super) fn split(number: u128) -> (u8, u16) {
     ((number >> 16) as u8, number as u16)
 }

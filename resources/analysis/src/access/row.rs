@@ -1,4 +1,7 @@
-//! A row of a table or of a change: a service, who reaches it, and why.
+//! The rows of the table of access and of the plan, as the API sends them, with their words for people.
+//!
+//! A row has a [`Target`], such as incoming connections to `5432/tcp`, and an [`Access`], which says who reaches that target. The access is
+//! divided into [`Share`]s, one for each decision: for example, `role=web` is allowed by a rule, and all others are denied.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -111,7 +114,7 @@ pub struct Share {
     pub peers: Peers,
 }
 
-/// The clients that get around a closed published port.
+/// The clients that get around a closed published port, by routing the address of its target through the host.
 pub struct Detour(Peers);
 
 /// Why rows can be missing or wrong.
@@ -320,10 +323,12 @@ impl fmt::Display for Access {
             peers.fmt(formatter)?;
             formatter.write_str(&remark)?;
         }
+
         if let Some(detour) = detour {
             formatter.write_str(if self.admitted.is_nobody() { "" } else { "; " })?;
             detour.fmt(formatter)?;
         }
+
         for share in rejected {
             formatter.write_str(" (rejects ")?;
             share.peers.fmt(formatter)?;

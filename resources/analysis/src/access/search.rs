@@ -1,8 +1,12 @@
-//! Sends one packet of each cell through a host, in each state of the policy.
+//! The search for one host: it sends one packet of each cell through the host, in each state of the policy.
+//!
+//! A *cell* is a set of first packets that the rules treat alike. [`Space`] divides the ports, and [`Walk`] goes through the cells of each
+//! part. This file chooses the packet for a cell, routes it, and passes it to a [`Judge`], whose result stands for the whole cell. The header
+//! of `access` explains the other terms.
 //!
 //! A cell is visited only if it can occur: at an address of the host, from a peer behind the interface. The exceptions are peers and
-//! multicast groups that a rule names, such as an IPv6 network on a host without IPv6. Their author expects a row for them. In
-//! [`super::any_network`], each cell can occur.
+//! multicast groups that a rule names, such as an IPv6 network on a host without IPv6, because the author of that rule expects a row for
+//! them. In [`super::any_network`], each cell can occur.
 
 use std::cell::RefCell;
 use std::collections::btree_map::Entry;
@@ -28,7 +32,7 @@ use super::state::State;
 use super::walk::{End, Example, Visitor, Walk};
 use crate::evaluator::Evaluator;
 
-/// Upper limit for the conditions of a cell whose result is kept for other ports. It bounds the memory.
+/// Upper limit for the conditions of a cell whose result is cached for other ports. It bounds the memory.
 const SHARED_CONDITIONS_MAX: usize = 16;
 
 /// The search for one host.
@@ -38,14 +42,14 @@ pub(crate) struct HostSearch<'a> {
     pub(super) states: &'a [State<'a>],
     pub(super) space: Space<'a>,
     pub(super) links: Links,
-    /// Many ports have the same peers, which are described once.
+    /// The cached descriptions of peers. Many ports have the same ones.
     pub(super) described: RefCell<BTreeMap<PeersId, Peers>>,
 }
 
-/// The groups that a description can use, and for each cell whether it is wanted, its link, its peers and its source ports.
+/// The key of a cached description: the groups that it can use, and for each cell whether it is wanted, its link, its peers and its source ports.
 type PeersId = (Vec<*const Group>, Vec<(bool, usize, Ranges, Ranges)>);
 
-/// Gets the first packet of a cell as each state translates and routes it, and whether the cell is in the focus.
+/// Calculates the result of a cell. It gets the cell's first packet as each state translates and routes it, and whether the cell is in the focus.
 pub(super) type Judge<'j, T> = &'j dyn Fn(&[Packet], bool) -> T;
 
 /// The results of the cells that several ports have in common.
@@ -282,11 +286,13 @@ impl<T: Clone + Ord> Visitor for PortSearch<'_, T> {
 }
 
 impl<T> PortSearch<'_, T> {
-    /// A row needs all cells of its ports. A search without routes makes no rows, and has many more cells.
+    /// Whether a part outside of the focus is left out. Only a search without routes does that, because it has many more cells and makes no
+    /// rows. A row needs all cells of its ports.
     fn skips(&self, (_, conditions): &Part<'_>) -> bool {
         !self.host.links.follows_routes && !conditions.iter().any(|condition| condition.is_in_focus)
     }
 
+    /// An address of this part, if a rule names addresses at this end.
     fn named_by_rule(&self, (classes, conditions): &Part<'_>, end: usize) -> Option<IpAddr> {
         let is_named =
             conditions.iter().any(|condition| condition.is_of_rule && condition.ends[end].is_some());
@@ -294,13 +300,13 @@ impl<T> PortSearch<'_, T> {
         if is_named { self.host.space.sets.first_address(classes, self.walk.family) } else { None }
     }
 
-    /// `None` if the routes lead the packet to another link than that of the place.
+    /// The first packet of a cell, as one state translates and routes it. `None` if the routes lead it to another link than that of the place.
     fn packet(&self, state: usize, example: Example) -> Option<Packet> {
         let Example { message, peer, link, place: (at, out_on) } = example;
         let links = &self.host.links.all;
         let interface = links[link].name.as_str();
         let with_names = |packet: Packet| Packet {
-            names: self.host.space.names.of(packet.source.ip(), packet.final_destination().ip()),
+            names: self.host.space.names.of_packet(packet.source.ip(), packet.final_destination().ip()),
             ..packet
         };
         if self.walk.way == Way::Outgoing {

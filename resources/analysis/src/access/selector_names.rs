@@ -1,4 +1,5 @@
-//! Gives the members of each selector the name that a command has for them: a label, a host, a list or a site.
+//! Names the addresses behind each selector of a rule as a command would: by a label, a host, a list or a site. So a row says
+//! `role=web (2 hosts)` instead of listing two addresses.
 
 use std::collections::BTreeSet;
 
@@ -12,6 +13,7 @@ use crate::evaluator::{AddressUnion, PlacedRule};
 use crate::tracer::PreparedPolicy;
 
 impl Collector<'_> {
+    /// Names the address sets of one rule's selectors, for one state of the policy.
     pub(super) fn name_selectors(&mut self, state: usize, placed: &PlacedRule<'_>) {
         let policy = self.states[state].policy;
         for (end, [selected, excluded]) in placed.rule.selected_sets().into_iter().enumerate() {
@@ -59,7 +61,8 @@ fn site_text(policy: &PreparedPolicy, selector: &str) -> Option<String> {
     Some(format!("site-of:{}", selector_text(set.annotations.get(SITES_OF)?)))
 }
 
-/// Only a label gets the number of its hosts. The name of a host or a list has no equals sign, and that of a site has a colon.
+/// The group with this name. Only a label gets the number of its hosts. A label has an equals sign, which the name of a host or a list lacks,
+/// and no colon, which that of a site has.
 fn selector_label(policy: &PreparedPolicy, name: Option<String>, addresses: &AddressUnion) -> Group {
     let mut hosts = BTreeSet::new();
     if name.as_ref().is_some_and(|name| name.contains('=') && !name.contains(':')) {

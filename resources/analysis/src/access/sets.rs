@@ -1,7 +1,8 @@
-//! The address sets that the conditions of a host name, with their names and their classes.
+//! The address sets that the rules of a host name, with their names and their classes.
 //!
-//! Two addresses are in one *class* if each set has both or none. A search works with the numbers of the classes, so a list with
-//! a million networks costs as much as one address. The classes of IPv6 follow those of IPv4.
+//! Two addresses are in one *class* if each set has both or none. The sets 10.0.0.0/8 and 10.1.0.0/16 give three classes of IPv4: the
+//! addresses in both, those only in the first, and all others. A search works with the numbers of the classes, so a list with a million
+//! networks costs as much as one address. The classes of IPv6 follow those of IPv4.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -20,15 +21,16 @@ const NETS_MAX: usize = 256;
 /// The same for a group with a name.
 const NAMED_NETS_MAX: usize = 16;
 
-/// Sets with fewer ranges than this are compared by their content.
+/// Sets with fewer ranges than this are compared by their content, and larger ones by their pointer.
 const FEW_RANGES: usize = 5;
 
 /// The sets while they are collected.
 #[derive(Default)]
 pub(super) struct SetList {
     sets: Vec<Set>,
+    /// The position of each set in `sets`, by its pointer.
     positions: BTreeMap<*const Arc<AddressSet>, usize>,
-    /// Many rules name the same few networks, and share one set.
+    /// The positions of the small sets. Many rules name the same few networks, and so share one set.
     by_content: BTreeMap<[Vec<Range>; 2], usize>,
 }
 
@@ -42,7 +44,7 @@ pub(super) struct Sets {
 pub(super) struct Set {
     addresses: AddressUnion,
     pub(super) classes: Ranges,
-    /// The group without its networks. If it `has_more`, the addresses are only stand-ins.
+    /// The name of the set, as a group without networks. If that group `has_more`, the addresses only stand in for unknown ones.
     pub(super) label: Group,
     /// The states in which the name stands for these addresses. An empty list means all states.
     pub(super) states: Vec<usize>,
@@ -96,6 +98,7 @@ impl SetList {
         }
     }
 
+    /// Ends the collection, and calculates the classes of all sets.
     pub(super) fn with_classes(self) -> Sets {
         let mut sets = self.sets;
         let mut parts = Vec::from_iter(sets.iter().flat_map(|set| set.addresses.0.iter().cloned()));
@@ -169,6 +172,7 @@ impl Sets {
 }
 
 impl Set {
+    /// The name and the first networks of the set, as a row shows them.
     pub(super) fn group(&self) -> &Group {
         if self.label.has_more {
             return &self.label;
@@ -206,6 +210,7 @@ impl Samples {
     }
 }
 
+/// Adds the networks of these ranges to a group, up to the limit.
 fn with_nets(mut group: Group, ranges: impl Fn(Family) -> Ranges) -> Group {
     let limit = if group.name.is_some() { NAMED_NETS_MAX } else { NETS_MAX };
     let nets_of = |family: Family| {

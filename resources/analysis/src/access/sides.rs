@@ -1,4 +1,7 @@
-//! The clients behind each interface of a host, by its routes.
+//! Finds the clients behind each interface of a host, from its routes. A [`Side`] is one interface with one IP version.
+//!
+//! For example, a route to 10.0.0.0/24 puts these clients behind `eth1`, and the default route puts all others behind `eth0`. A *stranger* is
+//! a client in the internet that no rule names.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -25,6 +28,7 @@ const STRANGER_V6: u128 = Ipv6Addr::new(0x2c0f, 0xe7a1, 0, 0, 0, 0, 0, 9).to_bit
 pub(crate) struct Side<'a> {
     pub(crate) interface: &'a str,
     pub(crate) family: Family,
+    /// Whether the interface leads to containers or virtual machines of the host.
     pub(crate) has_guests: bool,
     /// The primary address of the host here, or the unspecified one.
     pub(crate) own: IpAddr,
@@ -70,11 +74,13 @@ impl<'a> Side<'a> {
                 }
             }
         }
+
         sides.sort_by_key(|side| side.interface);
         sides
     }
 
-    /// The filtered bridges to which no route leads. Their guests only reach each other. Those of a protected host may always do that.
+    /// The sides of the filtered bridges to which no route leads, so that their machines reach only each other. The bridges for the guests of
+    /// a protected host are left out, because these guests may always do that.
     pub(crate) fn of_unrouted_bridges(network: &'a HostNetwork, evaluator: &Evaluator) -> Vec<Side<'a>> {
         let mut sides = Vec::new();
         for (name, family) in network.bridges_by_family() {
@@ -98,10 +104,13 @@ impl<'a> Side<'a> {
         self.routed.iter().chain(&self.unrouted).any(|(first, last)| (*first..=*last).contains(&stranger))
     }
 
+    /// Adds those of the ranges whose packets can arrive at this side.
     fn add_clients(&mut self, network: &HostNetwork, ranges: &[Range]) {
         let routes = network.routing.routes.iter();
         let routes: Vec<_> =
             routes.filter(|route| route.interfaces.iter().any(|name| name == self.interface)).collect();
+
+        // Without a default route, a client to which no route leads can arrive at any interface that has routes.
         let takes_unrouted =
             !self.has_guests && !routes.is_empty() && network.routing.uplinks(self.family).is_empty();
 

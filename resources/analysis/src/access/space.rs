@@ -1,4 +1,8 @@
-//! All conditions of a host, and the division of its first packets by them.
+//! Holds all conditions of one host, and divides its first packets by them, one field at a time.
+//!
+//! A *condition* is a set of packets that a rule treats alike. With rules for the ports 80 and 80-90, dividing the ports gives three *parts*:
+//! 80, 81-90 and all others. Each part keeps the conditions that can be true in it, and these divide the next field. The [`Space`] also
+//! counts the work, so that a search ends at a limit.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,17 +33,19 @@ const WORK_MAX: usize = PACKETS_MAX * PACKET_WORK;
 /// Some values of one field, and the conditions that can be true for them.
 pub(super) type Part<'c> = (Ranges, Vec<&'c Condition>);
 
-/// The first packets of one host.
+/// The first packets of one host, with the conditions that tell them apart.
 pub(super) struct Space<'a> {
     pub(super) sets: Sets,
     pub(super) names: DnsNames,
     pub(super) similar: SimilarRules,
     conditions: BTreeMap<Way, Vec<Condition>>,
+    /// The work so far, in comparisons with a condition.
     work: Cell<usize>,
     pub(super) may_continue: &'a dyn Fn() -> bool,
 }
 
 impl<'a> Space<'a> {
+    /// Collects the conditions of all states. `followed` has the addresses that the host has reported for DNS names.
     pub(super) fn new(
         states: &[State<'_>],
         followed: &BTreeMap<String, BTreeSet<IpAddr>>,
@@ -52,8 +58,8 @@ impl<'a> Space<'a> {
         let names = DnsNames::new(patterns.collect(), followed);
 
         let mut sets = SetList::default();
-        for (name, (addresses, are_real)) in &names.addresses {
-            sets.name(addresses, None, || Group { has_more: !are_real, ..Group::named(name) });
+        for (name, addresses) in &names.addresses {
+            sets.name(&addresses.set, None, || Group { has_more: !addresses.are_real, ..Group::named(name) });
         }
 
         let mut collector = Collector {
@@ -70,7 +76,7 @@ impl<'a> Space<'a> {
         Space { sets: sets.with_classes(), names, similar, conditions, work: Cell::new(0), may_continue }
     }
 
-    /// Divides those of these port numbers that are in the focus.
+    /// Divides `numbers`, as far as these port numbers are in the focus.
     pub(super) fn by_port(&self, way: Way, numbers: &Ranges) -> Vec<Part<'_>> {
         let conditions = Vec::from_iter(&self.conditions[&way]);
         let in_focus = conditions.iter().filter(|condition| condition.is_in_focus);

@@ -1,4 +1,7 @@
-//! One host in one state of the policy: where it sends a packet, and what it decides.
+//! One host under one version of the policy, such as that before or after a change.
+//!
+//! The search asks a [`State`] two things about each packet. [`State::receive`] applies the host's DNAT and routes, which gives the packet
+//! its path. [`State::decision`] evaluates it, and puts the result into the form that a row shows.
 
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -77,7 +80,7 @@ impl<'a> State<'a> {
         client: IpAddr,
         server: IpAddr,
     ) -> Vec<Packet> {
-        // The description lacks link-local addresses.
+        // The description of the network lacks link-local addresses, so such a server counts as the host itself.
         if is_link_local_v6(&server) {
             let path = Path::between(Some(interface), None);
             return vec![message.first_packet(path, client, (server, message.port).into())];
@@ -119,6 +122,7 @@ impl<'a> State<'a> {
         self.network.arrival(interface, message, client, server).translate(rules)
     }
 
+    /// The packets after routing, with or without a `target` of DNAT.
     fn route_to(
         &self,
         target: Option<&NatTarget>,
@@ -158,7 +162,8 @@ impl<'a> State<'a> {
             .collect()
     }
 
-    /// What happens to the connection that begins with this packet. `is_one_of_many` gets the rule that decides.
+    /// What happens to the connection that begins with this packet. `is_one_of_many` says whether the deciding rule is among the many similar
+    /// ones that the search counts as one, so that the decision must not name it.
     pub(super) fn decision(
         &self,
         packet: &Packet,
@@ -183,12 +188,14 @@ impl<'a> State<'a> {
             }
             _ => AccessOutcome::Denied,
         };
+
         let cause = match (explanation.reason, explanation.published_by.or(explanation.last_match)) {
             _ if explanation.verdict == Verdict::Allow && !has_route => Cause::NoRoute,
             (Reason::Rule, Some((policy, rule))) if is_one_of_many(policy, rule.index) => Cause::ManyRules,
             (Reason::Rule, Some((policy, rule))) => Cause::Rule(self.deciding_rule(policy, rule)),
             _ => self.cause_without_rule(&explanation, packet),
         };
+
         let limit = if outcome == AccessOutcome::Allowed { explanation.limit } else { None };
         let is_one_way = outcome == AccessOutcome::Allowed && explanation.denies_only_reply;
         let has_detour = outcome != AccessOutcome::Allowed && self.has_detour(packet);
@@ -252,6 +259,7 @@ impl<'a> State<'a> {
             || (is_exposed && passes(direct))
     }
 
+    /// What NAT does with a packet, in the form of the API.
     fn translation(&self, packet: &Packet) -> Option<Translation> {
         let own = self.evaluator.own_translation(packet);
         let Some(to) = packet.translated_to else {
@@ -267,6 +275,7 @@ impl<'a> State<'a> {
             packet.protocol,
             packet.destination,
         );
+
         let translation = Translation {
             address: (!self.network.is_own(to.ip())).then_some(to.ip()),
             port: (to.port() != port).then_some(to.port()),

@@ -1,4 +1,4 @@
-//! Who can reach what on one host.
+//! The table of who can reach what on one host, which `status` shows. Each row has a service, such as `5432/tcp`, and the peers that reach it.
 
 use std::collections::BTreeSet;
 
@@ -48,7 +48,7 @@ impl AccessTable {
         AccessTable::of(state, host, &inventory, may_continue)
     }
 
-    /// The row and the share of a connection. `None` if the table does not tell.
+    /// The row of a connection, and the part of that row with its peer and its decision. `None` if the table does not tell.
     pub fn decision_for(&self, connection: &Connection<'_>) -> Option<(&AccessRow, &Share)> {
         let mut rows = self.rows.iter().filter(|row| row.target.may_contain(connection));
         let row = rows.next()?;

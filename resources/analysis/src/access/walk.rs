@@ -1,4 +1,8 @@
-//! Goes through the cells of one port: by the address of the host or server, then by the source port, and then by the peer.
+//! Goes through the *cells* of one port, which are the sets of first packets that the rules treat alike.
+//!
+//! Three nested loops divide the packets: by the address of the host or of the server (the *place*), then by the source port, and then by the
+//! peer. Each division gives [`Part`]s: some values of that field, with the conditions that can still be true. A [`Visitor`] chooses real
+//! addresses for the parts, and calculates the result of each cell.
 
 use std::net::IpAddr;
 
@@ -18,6 +22,7 @@ pub(super) type End = (IpAddr, Option<usize>);
 pub(super) struct Walk<'a> {
     pub(super) space: &'a Space<'a>,
     pub(super) way: Way,
+    /// The protocol and the port, as one number.
     pub(super) number: u128,
     pub(super) family: Family,
 }
@@ -81,6 +86,7 @@ impl<'a> Walk<'a> {
         if self.way == Way::Outgoing { DESTINATION } else { SOURCE }
     }
 
+    /// The cells at one place.
     fn cells<V: Visitor>(&self, place: End, conditions: &[&Condition], visitor: &V) -> Vec<Cell<V::Result>> {
         let by_source_port = self.space.by_source_port(self.number, self.family, conditions);
 

@@ -1,4 +1,7 @@
-//! What stops one client apart from our blocks, and what it reaches in spite of them, for `status ADDRESS` and `block`.
+//! The diagnosis of one client, for `status ADDRESS` and `block`. It has two results:
+//!
+//! * what stops the client apart from our blocks, such as a ban of fail2ban or a rate limit;
+//! * what a blocked client still reaches, because the packets within an unfiltered bridge meet no rule.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -73,6 +76,7 @@ impl<'a> Diagnosis<'a> {
         block_gap(&[client], hosts.filter_map(|host| Some((host, self.policy.network(host)?))))
     }
 
+    /// One sentence for each ban of the client on a host, and for each recent drop that no such ban explains.
     fn on_host(&self, client: IpAddr, host: &str, facts: &'a HostFacts) -> Vec<Message> {
         let sentence = |cause: ObstacleCause<'_>, connections: String, by: Option<&ForeignDrop>| {
             let text = Message::from(format!("On {host}, {}.", cause.text(&connections)));
@@ -109,8 +113,10 @@ impl<'a> Diagnosis<'a> {
         found
     }
 
-    /// A ban in the chain for the host's own ports misses the ports that it publishes for containers, and the other way round.
-    /// A ban for forwarded packets sees only the port of the container.
+    /// The words for the connections that a ban stops.
+    ///
+    /// A ban in the chain for the host's own ports misses the ports that the host publishes for containers, and the other way round. A ban
+    /// for forwarded packets sees only the port of the container.
     fn banned_connections(&self, ban: &ForeignBan, host: &str) -> String {
         let is_in_ban = |port: u16| {
             ban.ports().is_empty() || ban.ports().iter().any(|(first, last)| (*first..=*last).contains(&port))
@@ -141,7 +147,7 @@ impl<'a> Diagnosis<'a> {
         }
     }
 
-    /// A rule against forged addresses applies only on the interfaces at which the real client does not arrive.
+    /// Whether a ban applies at an interface where the client arrives. A rule against forged addresses applies only at the others.
     fn meets_client(&self, ban: &ForeignBan, host: &str, client: IpAddr) -> bool {
         let any_server = Family::of_address(client).unspecified();
         let arriving =

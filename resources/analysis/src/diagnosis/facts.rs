@@ -1,4 +1,5 @@
-//! What the hosts are asked for a diagnosis, and what they answer. These facts change too often for the store.
+//! The request that a member sends to the hosts for a diagnosis, and their response: listeners, the bans of other programs, and recent drops.
+//! These facts change too often for the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -59,7 +60,7 @@ pub struct HostFacts {
 }
 
 impl Inquiry {
-    /// Asks for all that a diagnosis of these ways needs.
+    /// The inquiry for a diagnosis of these ways. A way has the first packet of a connection at each host that it passes.
     pub fn of_ways<'a>(ways: impl IntoIterator<Item = &'a Vec<PacketAt>>) -> Inquiry {
         let mut inquiry = Inquiry::default();
         for at in ways.into_iter().flatten() {
@@ -75,7 +76,7 @@ impl Inquiry {
         inquiry.bounded()
     }
 
-    /// The same within the limits. The host applies them again.
+    /// Shortens the inquiry to the limits. The host does that again.
     #[must_use]
     pub fn bounded(self) -> Inquiry {
         Inquiry {
@@ -87,7 +88,7 @@ impl Inquiry {
 }
 
 impl HostFacts {
-    /// The same within the limits. The member that asks applies them again, because a restricted host can send anything.
+    /// Shortens the facts to the limits. The member that asks does that again, because a restricted host can send anything.
     #[must_use]
     pub fn bounded(mut self) -> HostFacts {
         self.listeners.take_if(|listeners| listeners.len() > LISTENERS_MAX);

@@ -6,6 +6,8 @@
 //!   policy and networks ────────────────────────────────────┘
 //! ```
 //!
+//! A *way* is the list of the hosts that the first packet passes. An *obstacle* is, for example, a ban of fail2ban or a missing listener.
+//!
 //! `obstacle` walks along a way, and `sockets` decides whether a program accepts the connection at its end. `needs` finds the rules
 //! that lack an address, an interface or the like. The other files put these results into the words of one command.
 //!

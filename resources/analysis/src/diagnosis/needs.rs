@@ -1,4 +1,8 @@
-//! Finds the rules that lack something of their hosts, such as an address or an interface, and therefore do not work at present.
+//! Finds the rules that do not work at present, because their hosts lack something.
+//!
+//! A rule has *needs*: `allow 80/tcp --on wg0` needs the interface `wg0`, and a port forward needs a route to its target.
+//! [`UnmetNeeds::find`] compares these needs with the networks that the hosts have reported. `cluster check`, `status` and `trace` each show
+//! a part of the result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -41,6 +45,7 @@ pub struct IdleRule {
 /// All that the rules of a cluster lack.
 pub struct UnmetNeeds<'a>(Vec<Unmet<'a>>);
 
+/// One need of one rule that some of its hosts do not meet.
 struct Unmet<'a> {
     object: &'a AnyResource,
     /// `None` for a rule of `allow` or `deny`.
@@ -52,23 +57,21 @@ struct Unmet<'a> {
     has_other_hosts: bool,
 }
 
+/// Something that a rule requires of a host.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Need {
     /// One of the host's addresses must be in this network.
     Address(IpNet),
     /// Replies must return to this source of a masquerading. A router can also route it to a host that does not have it.
     Source(IpNet),
+    /// The host must have this interface.
     Interface(String),
-    /// The target of a forward is in a private network, to which the default route does not lead.
+    /// The target of a forward is in a private network, so it needs another route than the default one.
     Route(IpAddr),
     /// The interface that has the network of this target must be up.
     Link(IpAddr),
     /// No rule of another table may choose the source for these clients of a masquerading.
-    FirstSource {
-        source: IpAddr,
-        on: Vec<String>,
-        from: Vec<IpNet>,
-    },
+    FirstSource { source: IpAddr, on: Vec<String>, from: Vec<IpNet> },
     /// An uplink must have another address than this one, which belongs wholly to another machine.
     AddressBeside(IpAddr),
     /// The packets within a bridge must meet the rules, because a `deny` is meant for them.
@@ -96,6 +99,7 @@ impl<'a> UnmetNeeds<'a> {
                 }
             }
         }
+
         for ((name, need), (nat, hosts)) in hosts_of_nat {
             if let Some(object) = prepared.object(&ResourceKey::global(Kind::NatPolicy, name)) {
                 search.add(object, Some(nat), need, &hosts);
@@ -131,7 +135,8 @@ impl<'a> UnmetNeeds<'a> {
         idle.take(LISTED_MAX).map(describe).collect()
     }
 
-    /// The remarks for `status`. Its table has the absent interfaces of `allow` and `deny`. `network` is newer than the stored one.
+    /// The remarks for `status` of one host. They omit the absent interfaces of `allow` and `deny`, which its table shows. `network` is newer
+    /// than the stored one.
     pub(super) fn of_host(&self, host: &str, network: &HostNetwork, port: Option<u16>) -> Vec<PortRemark> {
         let is_news = |unmet: &&Unmet<'_>| {
             unmet.hosts.contains(host)
@@ -202,7 +207,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// No host lacks a floating address while one of them has it.
+    /// The hosts that lack a need. No host lacks a floating address while one of them has it.
     fn hosts_without(&mut self, need: &Need) -> &BTreeSet<&'a str> {
         self.lacking.entry(need.clone()).or_insert_with(|| {
             let known = self.networks.iter().filter_map(|(host, network)| Some((*host, (*network)?)));
@@ -254,6 +259,7 @@ impl Unmet<'_> {
         self.nat.is_some_and(|nat| nat.masquerading().is_some())
     }
 
+    /// Whether this is a `deny` for an absent interface, which leaves nothing open.
     fn is_harmless(&self) -> bool {
         matches!(self.need, Need::Interface(_)) && self.object.rules().any(|rule| rule.action == Action::Deny)
     }
@@ -272,6 +278,7 @@ impl Unmet<'_> {
 }
 
 impl Need {
+    /// Whether the need is an address that can move between hosts, as with VRRP. It is then enough that one host has it.
     fn can_float(&self) -> bool {
         matches!(self, Need::Address(_) | Need::Source(_))
     }
@@ -392,7 +399,8 @@ fn denied_forwarding(rule: &Rule) -> Option<ForwardedEnds> {
     (rule.action == Action::Deny && !ends.out_on.is_empty()).then_some(ends)
 }
 
-/// A pattern stands for interfaces that come and go, as those of containers do.
+/// The needs for the interfaces that a rule names. A pattern is no need, because it stands for interfaces that come and go, as those of
+/// containers do.
 fn interfaces<'a>(patterns: impl Iterator<Item = &'a String>) -> impl Iterator<Item = Need> {
     patterns.filter(|pattern| !pattern.ends_with('*')).cloned().map(Need::Interface)
 }

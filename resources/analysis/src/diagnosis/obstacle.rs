@@ -1,4 +1,6 @@
-//! The walk along the way of a connection, which all commands share.
+//! Finds the *obstacles* of a connection: whatever stops it even if our rules allow it, such as a ban of fail2ban or a missing listener.
+//!
+//! The input is the connection's *way*, which has its first packet at each host that it passes. All commands share this walk along the way.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -106,6 +108,7 @@ impl<'a> Diagnosis<'a> {
         }
     }
 
+    /// What drops the packet at one host. Causes that are certain come before a recent drop.
     fn filter(&self, at: &PacketAt) -> Option<ObstacleCause<'a>> {
         let PacketAt { host, packet } = at;
         if let Some(by) = self.policy.foreign_drop(host, packet) {
@@ -120,6 +123,7 @@ impl<'a> Diagnosis<'a> {
         self.same_rule(at, facts).or_else(|| self.ban(at, facts)).or_else(route).or_else(recent)
     }
 
+    /// The cause if the host has seen another program drop the connections of the rule that allows this packet.
     fn same_rule(
         &self,
         PacketAt { host, packet }: &PacketAt,
@@ -142,6 +146,7 @@ impl<'a> Diagnosis<'a> {
         Some(ObstacleCause::Ban(&ban.by))
     }
 
+    /// The cause if the packet ends at this host, and no socket accepts it.
     fn unserved(&self, PacketAt { host, packet }: &PacketAt) -> Option<Unserved<'a>> {
         let server = server_of(packet)?;
         let listeners = self.facts.get(host)?.listeners.as_ref()?;
@@ -195,7 +200,7 @@ impl ObstacleCause<'_> {
     }
 }
 
-/// `unblock` ends only our own bans.
+/// How to end the ban of another program. `unblock` ends only our own bans.
 pub(super) fn advice_for_ban(by: &ForeignDrop, host: &str, client: IpAddr) -> Message {
     match by.who() {
         FAIL2BAN => Message::from(format!("To end that ban, run on {host}: "))
@@ -204,7 +209,7 @@ pub(super) fn advice_for_ban(by: &ForeignDrop, host: &str, client: IpAddr) -> Me
     }
 }
 
-/// The rules for forwarded packets record a flow after its translation, and all others before it.
+/// Whether a recorded flow is that of this packet. The rules for forwarded packets record a flow after its translation, and all others before it.
 fn is_of(flow: &Flow, packet: &Packet) -> bool {
     let server = (flow.key.destination, flow.key.port).into();
 

@@ -1,4 +1,5 @@
-//! Finds the open ports whose programs do not accept the clients, for `status`, `drops` and the warnings of a rule.
+//! Finds the ports that a rule opens, but whose program does not accept the clients. The usual case is a database that listens only at
+//! 127.0.0.1. `status`, `drops` and the warnings of a rule show the result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -19,7 +20,7 @@ use crate::access::{AccessRow, AccessTable, Cause, Inventory, Ports, Way};
 use crate::exposure::PortRemark;
 use crate::tracer::PreparedPolicy;
 
-/// A warning must not make a command wait for a whole fleet, so only so many hosts are asked for their sockets.
+/// Upper limit for the hosts that are asked for their sockets, because a warning must not make a command wait for a whole fleet.
 const HOSTS_MAX: usize = 8;
 
 /// Single ports that some clients should reach on some hosts.
@@ -28,6 +29,7 @@ pub struct OpenedPorts(Vec<OpenedPort>);
 
 struct OpenedPort {
     hosts: BTreeSet<String>,
+    /// The protocol and the port.
     service: (u8, u16),
     /// The rule that opens it. Without one, any other machine is a client.
     rule: Option<Rule>,
@@ -108,6 +110,7 @@ impl OpenedPorts {
 }
 
 impl OpenedPort {
+    /// Whether a client of the rule can reach the address and the interface of a listener.
     fn can_reach(&self, listener: &Listener) -> bool {
         let family = Family::of_address(listener.address);
         let is_for_listener = |rule: &Rule| {
@@ -188,6 +191,7 @@ fn outer_addresses(network: &HostNetwork) -> impl Iterator<Item = IpAddr> {
         .map(|(_, net)| net.addr())
 }
 
+/// Whether a rule admits connections to the host's own programs.
 fn is_for_sockets(rule: &Rule) -> bool {
     rule.action == Action::Allow && rule.destination.interfaces.is_empty() && !rule.is_before_nat()
 }

@@ -1,4 +1,4 @@
-//! Whether a program accepts a connection that has reached its host.
+//! Decides whether a program accepts a connection that has reached its host, and has the words for a port where none does.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -24,7 +24,7 @@ pub(super) struct Unserved<'a> {
 }
 
 impl<'a> Unserved<'a> {
-    /// `None` if one of the listeners on the port `serves` the connections.
+    /// Describes the port, unless one of its listeners `serves` the connections.
     pub(super) fn find(
         listeners: impl IntoIterator<Item = &'a Listener>,
         (protocol, port): (u8, u16),

@@ -1,4 +1,8 @@
-//! Adds the obstacles of a connection to the answer of a trace.
+//! Adds the obstacles of a connection, such as a ban of fail2ban or a missing listener, to the answer of a trace.
+//!
+//! An answer has *notes*, which scripts get and whose text is released, and *remarks*, which are for people. The obstacles that hosts report
+//! by themselves are both. Those for which the hosts must be asked are only remarks. A *way* has the first packet of the connection at each
+//! host that it passes, and a connection can have several ways.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +28,7 @@ impl<'a> Diagnosis<'a> {
         }
     }
 
-    /// Adds the rest, for which the hosts have answered an inquiry. These are only remarks, so the notes for scripts stay the same.
+    /// Adds the obstacles for which the hosts have answered an inquiry. These are only remarks, so the notes for scripts stay the same.
     pub fn add_inquired(&self, question: &Question, ways: &'a [Vec<PacketAt>], answer: &mut Answer) {
         // The packet can end elsewhere if a NAT rule is not known.
         let ways = if answer.is_uncertain { &[] } else { ways };
@@ -95,6 +99,7 @@ impl<'a> Diagnosis<'a> {
         }
     }
 
+    /// The notes for one obstacle. `ends_all_ways` says whether each other way has such an obstacle too.
     fn notes_of(&self, obstacle: &Obstacle<'_>, ends_all_ways: bool) -> Vec<(NoteKind, Message)> {
         let Obstacle { at: PacketAt { host, packet }, cause } = obstacle;
 
@@ -156,7 +161,8 @@ impl<'a> Diagnosis<'a> {
         on_the_way.map(|gap| printable(&format!("on {host}, {}", gap.message))).collect()
     }
 
-    /// With br_netfilter, a bridge forwards a translated packet by itself, and never back to the port at which it has arrived.
+    /// Warns a client that NAT sends back to itself. With br_netfilter, a bridge forwards a translated packet by itself, and never back to
+    /// the port at which it has arrived.
     fn hairpin(&self, PacketAt { host, packet }: &PacketAt) -> Option<String> {
         let client = packet.source.ip();
         let bridge = packet.path.interface(InterfaceSide::Arriving)?;
@@ -169,7 +175,7 @@ impl<'a> Diagnosis<'a> {
         })
     }
 
-    /// Says so if nobody has looked for the program at the end of a way.
+    /// Adds a remark if it is not known whether a program listens at the end of a way.
     fn add_unknown_ends(&self, ways: &[Vec<PacketAt>], answer: &mut Answer) {
         let ends = ways.iter().filter_map(|way| way.last()).filter(|at| has_sockets(at.packet.protocol));
 
@@ -191,6 +197,7 @@ impl<'a> Diagnosis<'a> {
                 format!("{host} has not told whether a program listens on this port"),
             );
         }
+
         for scope in answer
             .remarks
             .iter_mut()

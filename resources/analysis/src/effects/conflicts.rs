@@ -68,7 +68,7 @@ impl Conflict {
         is_hidden.then(|| located(loses_all_packets(&losing, &winning)))
     }
 
-    /// `None` for a rule of a profile.
+    /// Looks up one of the two rules. `None` for a rule of a profile.
     fn side<'a>(&self, place: &'a Place, cluster: &'a PreparedPolicy) -> Option<Side<'a>> {
         let spec = cluster.objects().get(&place.policy)?.policy()?;
         let rule = spec.rules(self.direction).get(place.index)?;

@@ -1,4 +1,4 @@
-//! The rows of one finding, as a part of a sentence: `5432/tcp from 10.0.0.9 to db1`.
+//! Collects the connections that one warning is about, and writes them as a part of its sentence: `5432/tcp from 10.0.0.9 to db1`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -9,7 +9,7 @@ use appliance_resources::packet::{IGMP, UDP};
 
 use crate::access::{Addresses, Found, Group, Peers, Ports, Way};
 
-/// The rows that one warning names.
+/// Upper limit for the rows that one warning names.
 const ROWS_MAX: usize = 4;
 
 /// The word of the commands for all addresses.
@@ -22,6 +22,7 @@ type HostWith<'a> = &'a dyn Fn(IpAddr) -> Option<String>;
 #[derive(Default)]
 pub(super) struct Connections(BTreeMap<Row, BTreeSet<String>>);
 
+/// Some connections, with the fields of a row in the table of access.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Row {
     way: Way,
@@ -94,7 +95,8 @@ impl Row {
     }
 }
 
-/// DHCP and IGMP are partly open whatever the rules say, so they get rows of their own, which add nothing to "most ports".
+/// Whether these are the ports of DHCP or IGMP. They are partly open whatever the rules say, so they get rows of their own, which add nothing
+/// to "most ports".
 fn is_housekeeping(ports: &Ports) -> bool {
     match *ports {
         Ports::Range { protocol: UDP, first, last } => {
@@ -104,7 +106,7 @@ fn is_housekeeping(ports: &Ports) -> bool {
     }
 }
 
-/// A host that gets or loses a label is known only by its addresses, which the text replaces by its name.
+/// The words for some peers. A host that gets or loses a label is known only by its addresses, which the text replaces with its name.
 fn peers_text(mut peers: Peers, host_with: HostWith<'_>) -> String {
     if peers.is_anyone() {
         return ANYWHERE.to_owned();
@@ -129,7 +131,7 @@ fn peers_text(mut peers: Peers, host_with: HostWith<'_>) -> String {
     peers.to_string()
 }
 
-/// A sentence has no other rows to which "all other ports" could refer.
+/// The words for some ports. It says "most ports", because a sentence has no other rows to which "all other ports" could refer.
 fn ports_text<'a>(ports: impl IntoIterator<Item = &'a Ports>) -> String {
     let text = |ports: &Ports| match ports {
         Ports::AllOthers { except } if !except.is_empty() => "most ports".to_owned(),

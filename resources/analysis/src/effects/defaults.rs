@@ -1,4 +1,8 @@
-//! The warnings about what a host leaves open without a rule of the user, each with the way to close it.
+//! Writes the warnings about what a host leaves open without a rule of the user, each with the way to close it. There are three kinds:
+//!
+//! * [`stays_open`]: an `allow` restricts nothing, as with `allow 22/tcp --from 10.0.0.7` while SSH is open to everybody.
+//! * [`uncovered_guests`]: a `deny --out` stops the host, but not its containers and virtual machines.
+//! * [`always_open`]: a `deny` closes nothing, as with `deny 22/tcp`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -84,6 +88,8 @@ pub(super) fn uncovered_guests(findings: &Findings, cluster: &PreparedPolicy) ->
         let Some(rule) = cluster.object(policy).and_then(RuleId::of_policy) else { continue };
 
         let ports = rule.ports().to_string();
+
+        // The arguments after the verb and the ports, so that rules for different ports share a warning.
         let flags = rule.arguments().split_off(2);
         let guests = by_ends.entry(flags).or_insert_with(|| Guests {
             rule,
@@ -105,6 +111,7 @@ pub(super) fn uncovered_guests(findings: &Findings, cluster: &PreparedPolicy) ->
 }
 
 impl Guests<'_> {
+    /// The warning for the guests at some bridges, with the `deny --forward` that covers them.
     fn warning(&self, clients: StableEnd) -> Option<Message> {
         let bridges = first_names(&clients.interfaces, NAMED_MAX);
         let hosts = first_names(&self.hosts, NAMED_MAX);

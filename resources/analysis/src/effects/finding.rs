@@ -9,6 +9,7 @@ use appliance_resources::rule::verdict::Verdict;
 use super::conflicts::Conflict;
 use super::connections::Connections;
 
+/// Each finding with the connections that it is about.
 pub(super) type Findings = BTreeMap<Finding, Connections>;
 
 /// A difference between a change and its statement. The order of the variants is that of the warnings.

@@ -1,4 +1,11 @@
-//! Compares what happens to the connections of one cell with what a change has named.
+//! Decides which warnings one group of connections deserves after a change.
+//!
+//! The search calls [`Judge::findings`] with one packet of each *cell*, a set of connections that the rules treat alike. The judge asks two
+//! questions about it:
+//!
+//! * If a *stated* rule matches the packet, does it have the expected effect? A rule is stated if the command adds or removes it, or if it is
+//!   in a written manifest. A new `allow` that loses to an older `deny` is such a *shortfall*.
+//! * If the verdict changes, has the author named that? Otherwise it is a *side effect*.
 
 use appliance_planner::as_command::is_shared;
 use appliance_resources::kinds::policy_spec::DEFAULT_TIER;
@@ -33,6 +40,7 @@ pub(super) struct Judge<'a> {
     pub(super) network: &'a HostNetwork,
     pub(super) before: &'a Evaluator,
     pub(super) after: &'a Evaluator,
+    /// The host after the change, together with the rules that the command removes.
     with_stated: &'a Evaluator,
     pub(super) ssh: Ssh,
 }
@@ -165,7 +173,10 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// The planner knows the UDP sockets only of its own host. On the other hosts, a rule for the port shows that a service needs it.
+    /// The finding if a new forward takes a UDP port from a service of the host.
+    ///
+    /// The planner warns of that itself, but knows the UDP sockets only of its own host. On the other hosts, a rule for the port shows that a
+    /// service needs it.
     fn taken_port(&self, cell: Cell<'_>) -> Option<Finding> {
         let leaves_host =
             matches!((&cell.before.path, &cell.after.path), (Path::In { .. }, Path::Through { .. }));
@@ -245,7 +256,7 @@ impl<'a> Judge<'a> {
         self.cluster.objects().get(policy)?.tier()
     }
 
-    /// Where an earlier rule with the same action decides, its option applies.
+    /// The finding if an earlier rule with the same action decides, so that its limit or reject applies instead of the new rule's.
     fn other_option(
         &self,
         rule: &MatchingRule<'_>,
@@ -267,8 +278,10 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// The author of a rule for many ports does not mean DHCP or the resolvers, so only a rule for one port is told about them.
-    /// The planner names the services for guests, because it knows the bridges of each host.
+    /// The finding if the host accepts the packet before all rules, as at a failsafe port.
+    ///
+    /// The author of a rule for many ports does not mean DHCP or the resolvers, so only a rule for one port is told about them. The planner
+    /// names the services for guests, because it knows the bridges of each host.
     fn exemption(
         &self,
         rule: &MatchingRule<'_>,
@@ -324,6 +337,7 @@ impl<'a> Judge<'a> {
         Some(Finding::SideEffect { verdict: after.verdict, cause })
     }
 
+    /// Why the verdict of a cell has changed.
     fn cause(&self, before: &Explanation<'_>, after: &Explanation<'_>, cell: Cell<'_>) -> ChangeCause {
         if comes_before_rules(before.reason) || comes_before_rules(after.reason) {
             return ChangeCause::Other;
@@ -337,11 +351,13 @@ impl<'a> Judge<'a> {
         {
             return ChangeCause::RuleEnds(policy.clone());
         }
+
         if let Some((policy, _)) = after.last_match
             && is_absent(self.before, cell.before, policy)
         {
             return ChangeCause::RuleBegins(policy.clone());
         }
+
         if let Some(policy) = after.policy()
             && before.policy() == Some(policy)
         {
@@ -356,13 +372,16 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// `protect --outgoing` decides whether one of the shared policies selects a host.
+    /// Whether this is an unchanged policy that all protected hosts share. Options such as `protect --outgoing` decide whether it selects a
+    /// host, so it counts as a setting.
     fn is_setting_of_protect(&self, policy: &ResourceKey) -> bool {
         !self.statement.changed.contains(policy) && self.cluster.objects().get(policy).is_some_and(is_shared)
     }
 
-    /// The earlier rules that a new one takes this packet from. A Deny for a part of an Allow is an ordinary exception. But a Deny
-    /// that covers a narrower Allow is the usual order with ufw, where the Allow would win.
+    /// The findings for the earlier rules from which a new one takes this packet.
+    ///
+    /// A Deny for a part of an Allow is an ordinary exception, and gets none. But a user of ufw writes a narrow Allow before a wide Deny, and
+    /// expects the Allow to win, which it does not here.
     fn overruled(&self, new: &MatchingRule<'_>, packet: &Packet) -> Vec<Finding> {
         let is_local = self.tier_of(new.policy) == Some(LOCAL_TIER);
         let verdict = if new.action() == Action::Allow { Verdict::Allow } else { Verdict::Deny };

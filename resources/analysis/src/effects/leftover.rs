@@ -1,4 +1,8 @@
-//! Finds what stays as it was although a new rule is in force: a wider rule, a default of the host, or the connections of its guests.
+//! Finds what stays as it was although a new rule is in force, against the probable expectation of its author:
+//!
+//! * A wider rule stays: `allow 80/tcp --from 10.0.0.7` restricts nothing beside an older `allow 80/tcp`.
+//! * A default of the host stays, such as the failsafe port of SSH or open forwarding.
+//! * The containers and virtual machines of the host can still open the connections that a `deny --out` denies to the host itself.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -75,6 +79,7 @@ impl Judge<'_> {
             && command().is_some_and(|id| id.admits_nodes_or_pods())
     }
 
+    /// The findings for the other rules that give more packets the same verdict.
     fn wider_rules(&self, rule: &MatchingRule<'_>, packet: &Packet) -> Vec<Finding> {
         let others = self.after.matching_rules(packet, |policy| !self.statement.names_policy(policy));
         let wider = others.iter().filter(|other| {
@@ -84,7 +89,7 @@ impl Judge<'_> {
         wider.filter_map(|other| self.wider_rule(rule, other.policy)).collect()
     }
 
-    /// `None` if the author of the new rule has probably not meant to replace the wider one.
+    /// The finding for one wider rule. `None` if the author of the new rule has probably not meant to replace it.
     fn wider_rule(&self, rule: &MatchingRule<'_>, wider: &ResourceKey) -> Option<Finding> {
         let stays = |verdict| Finding::WiderRule { verdict, policy: wider.clone() };
 

@@ -1,4 +1,5 @@
-//! Finds where the effect of a change differs from what its author has named.
+//! Warns where the effect of a change differs from what its author has named. For example, a new `allow` loses to an older `deny`, or a new
+//! label also opens a port that the command does not mention.
 //!
 //! ```text
 //!   Change ─► statement: what is named ─┐
@@ -6,9 +7,12 @@
 //!   policy before and after ────────────┘
 //! ```
 //!
-//! The cells and the words are those of [`crate::access`], so no case depends on a pattern for it. A finding is a row of the plan that
-//! the change has not named, or a row that it names and does not change. `leftover` and `defaults` are about what stays beside a new rule.
-//! `conflicts` says which conflicts between policies in YAML are worth a warning. `ssh_forwards` judges the port forwards that lead to SSH.
+//! The search of [`crate::access`] divides the packets into *cells* that the rules treat alike, and the *judge* looks at one packet of each.
+//! A *finding* is a cell that changes although the change does not name it, or that it names and does not change. So no kind of mistake needs
+//! a pattern of its own. A rule is *stated* if the command adds or removes it, or if it is in a written manifest.
+//!
+//! `leftover` and `defaults` are about what stays open beside a new rule. `conflicts` says which conflicts between policies in YAML are worth
+//! a warning. `ssh_forwards` judges the port forwards that lead to SSH.
 //!
 //! Blocks are left out. They change only what they name, and a long one would make each command slow.
 
@@ -44,6 +48,7 @@ pub fn warnings(
 ) -> Vec<CommandWarning> {
     let (statement, changes) = Statement::new(stored, change);
 
+    // The search gets the policy before the change, after it, and if it removes rules, after it with these rules put back.
     let with_named_sets =
         (!changes.of_named_sets.is_empty()).then(|| stored.with_changes(changes.of_named_sets));
     let before = with_named_sets.as_ref().unwrap_or(stored);

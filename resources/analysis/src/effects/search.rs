@@ -1,4 +1,5 @@
-//! Lets the judge see the cells of the plan, and those of the stated rules.
+//! Runs the search for warnings at all hosts. The [`Judge`] gets one packet of each group of connections that the change concerns: those
+//! whose rules differ, and those of the rules that the author has named. Its findings are collected with their connections and hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,16 +21,20 @@ pub(super) struct Judged {
     pub(super) is_incomplete: bool,
 }
 
-/// Whether a host can deny packets.
+/// Whether a host can deny packets, before and after the change.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Filtering {
+    /// It can in both states.
     Continues,
+    /// It can only afterwards.
     Begins,
+    /// Afterwards, it only records what it would deny.
     Observed,
+    /// Afterwards, it is not protected.
     Unprotected,
 }
 
-/// `states` has the policy before the change, after it, and if the change removes rules, after it with those rules.
+/// The findings at all hosts. `states` has the policy before the change, after it, and if the change removes rules, after it with those rules.
 pub(super) fn find(
     states: &[&PreparedPolicy],
     statement: &Statement,
@@ -76,6 +81,7 @@ pub(super) fn find(
 }
 
 impl Filtering {
+    /// Whether a finding makes sense at such a host.
     fn can_have(self, finding: &Finding) -> bool {
         match (self, finding) {
             (Filtering::Continues | Filtering::Begins, _) => true,
@@ -93,7 +99,7 @@ impl Filtering {
     }
 }
 
-/// The search visits only one of several equal hosts, so those that the judge treats differently must be in different groups.
+/// Groups the hosts by all that the judge treats differently. The search visits only one of several equal hosts, so it runs once for each group.
 fn host_groups<'a>(
     before: &'a PreparedPolicy,
     after: &'a PreparedPolicy,

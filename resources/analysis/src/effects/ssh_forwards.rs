@@ -1,6 +1,7 @@
-//! Finds the port forwards that open an SSH server to more clients than its own port does, and those whose clients lose that server.
+//! Checks the port forwards that lead to an SSH server of the cluster, such as one from port 2222 of a gateway to port 22 of a member.
+//! [`bypassing`] finds those that admit more clients than the SSH port itself, and [`narrowed_behind_forwards`] the servers that lose clients.
 //!
-//! The server can be another member than the host of the forward, and the cells of one host do not know the conditions of another. So
+//! The server can be another member than the host of the forward, and the search of `access` looks at one host at a time. So
 //! this file follows packets through both hosts. The networks in the relevant rules divide the clients, and each part sends one packet.
 
 use std::cell::LazyCell;
@@ -89,6 +90,7 @@ pub fn narrowed_behind_forwards(
 }
 
 impl<'a> SshForward<'a> {
+    /// All forwards of the cluster that lead to the SSH port of a member.
     fn all(state: &'a PreparedPolicy, found: &FoundPorts) -> Vec<SshForward<'a>> {
         if state.of_kind(Kind::NatPolicy).next().is_none() {
             return Vec::new();
@@ -178,6 +180,7 @@ impl<'a> SshForward<'a> {
         clients
     }
 
+    /// Whether a client is another machine than the gateway and the server.
     fn is_remote(&self, state: &PreparedPolicy, client: IpAddr) -> bool {
         is_visible_to_others(&client)
             && !self.server_addresses.contains(&client)

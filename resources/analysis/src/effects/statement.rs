@@ -1,4 +1,7 @@
-//! What the author of a change has named. Any other change of a verdict is a side effect.
+//! Works out what the author of a change has named, its [`Statement`]. Any other change of a verdict is a side effect.
+//!
+//! A change *names* the policies and the hosts that it writes, so their verdicts may change without a warning. It also *states* some rules:
+//! `allow 80/tcp` claims that this rule then decides about its connections, and gets a warning if it does not.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +15,8 @@ use appliance_resources::{AnyResource, HostEndpoint, Kind, ResourceKey};
 use crate::evaluator::Changes;
 use crate::tracer::{KINDS, PreparedPolicy};
 
-/// The search for conflicts goes through all rules of the written policies, at each host. With more policies, it is left out.
+/// Upper limit for the written policies that are searched for conflicts. That search goes through all their rules at each host, and is left
+/// out for a larger change.
 const WRITTEN_POLICIES_MAX: usize = 200;
 
 /// A change of objects, with what its author says about it.
@@ -63,7 +67,8 @@ pub(super) struct Statement {
 /// The objects of a change, by their part in the comparison.
 #[derive(Default)]
 pub(super) struct SplitChanges {
-    /// The manifest of a network set names its addresses for all rules that use it. So both states get this change.
+    /// The network sets whose manifest changes only their addresses. The author means that for all rules that use the set, so both states of
+    /// the comparison get this change.
     pub(super) of_named_sets: Changes,
     pub(super) others: Changes,
     /// The policies that the removed rules would have.
@@ -82,6 +87,7 @@ impl Change {
             };
             objects.insert(step.key.clone(), object);
         }
+
         Change {
             objects,
             rules: plan.stated_rules.clone(),
@@ -112,6 +118,7 @@ impl Change {
 }
 
 impl Statement {
+    /// Reads what a change names, and divides its objects for the comparison.
     pub(super) fn new(stored: &PreparedPolicy, change: Change) -> (Statement, SplitChanges) {
         let mut statement = Statement {
             origin: change.origin,
@@ -143,6 +150,7 @@ impl Statement {
         if change.origin == Origin::Manifests {
             statement.written = written_policies(&changes.others);
         }
+
         for rule in change.rules {
             match rule {
                 StatedRule::Added { policy, sets_option } => {
@@ -193,6 +201,7 @@ impl Statement {
         self.has_common_settings || self.hosts.contains(host)
     }
 
+    /// Records the host, the settings or the policy that an object stands for.
     fn name(&mut self, object: &AnyResource) {
         let name = &object.meta().name;
         let host = match object {
@@ -219,7 +228,7 @@ fn written_policies(changes: &Changes) -> BTreeSet<ResourceKey> {
     if keys.len() <= WRITTEN_POLICIES_MAX { keys } else { BTreeSet::new() }
 }
 
-/// A host reports its addresses only once it has an endpoint. Until then, its addresses as a member are used.
+/// Gives a new endpoint the addresses that its host has as a member, because a host reports its addresses only once it has an endpoint.
 fn assume_addresses(endpoint: &mut HostEndpoint, stored: &PreparedPolicy) {
     if endpoint.is_protected() && endpoint.spec.expected_ips.is_empty() {
         endpoint.spec.expected_ips =
@@ -235,7 +244,7 @@ fn sets_only_addresses(earlier: Option<&AnyResource>, later: Option<&AnyResource
     is_set && earlier.is_some_and(|earlier| earlier.meta().labels == later.meta().labels)
 }
 
-/// `apply` of a folder sends the unchanged objects too. They must not hide the effect of the others.
+/// Whether a written object equals the stored one. `apply` of a folder sends such objects too, and they must not hide the effect of the others.
 fn is_unchanged(earlier: Option<&AnyResource>, later: Option<&AnyResource>) -> bool {
     match (earlier, later) {
         (Some(earlier), Some(later)) if earlier.policy().is_some() => earlier.policy() == later.policy(),

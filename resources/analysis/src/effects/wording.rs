@@ -22,7 +22,7 @@ use super::statement::{Origin, Statement};
 use crate::tracer::PreparedPolicy;
 use crate::words::Author;
 
-/// The warnings with one reason. One more line says that there are others.
+/// Upper limit for the warnings with one reason. One more line says that there are others.
 const WARNINGS_OF_REASON_MAX: usize = 5;
 
 /// What the texts need besides the findings.
@@ -86,6 +86,7 @@ impl Wording<'_> {
         warnings
     }
 
+    /// The text for one finding. `None` if it is not worth a warning, or gets one elsewhere.
     fn message(&self, finding: &Finding, connections: &Connections) -> Option<Message> {
         let these = connections.text(&|address| self.host_with(address));
         let about = |policy: &ResourceKey, effect: &str| {
@@ -162,7 +163,8 @@ impl Wording<'_> {
         }
     }
 
-    /// The end of a warning about a rule that wins. Whoever has listed exceptions wants to keep that rule for all others.
+    /// The end of a warning about a rule that wins: how to remove it, or to add an exception. If it already has exceptions, its author wants
+    /// to keep it, so its removal is not offered.
     fn ways_past(&self, winner: &ResourceKey, removal: &str, exception: Option<String>) -> Message {
         let (removal, introduction) = match self.rule(winner) {
             Some(rule) if rule.has_exception() => (Message::default(), "; to add an exception: "),
@@ -193,7 +195,7 @@ impl Wording<'_> {
             .then(self.removal(policy, "; to remove the wider rule"))
     }
 
-    /// A rule for everybody is not meant for the addresses that a `deny` of all ports shuts out.
+    /// Whether this is a `deny` of all ports for some addresses, and the new rules are for everybody. Their author does not mean these addresses.
     fn is_expected_to_win(&self, policy: &ResourceKey) -> bool {
         let is_for_any_address =
             |stated: &ResourceKey| self.rule(stated).is_none_or(|rule| rule.is_for_any_address());

@@ -1,6 +1,7 @@
-//! Divides the addresses of one IP version into classes: two addresses are in one class if each of some sets has both or none.
+//! Divides the addresses of one IP version into *classes*: two addresses are in one class if each of some sets has both or none.
 //!
-//! A search then has one value for each class, however many networks the sets have.
+//! The sets 10.0.0.0/8 and 10.1.0.0/16 give three classes: the addresses in both, those only in the first, and all others. A search then has
+//! one value for each class, however many networks the sets have.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -25,18 +26,23 @@ pub(crate) struct AddressClasses {
 }
 
 impl AddressClasses {
+    /// Sweeps through the addresses in ascending order, and stops at each *edge*, where a range of a set begins or ends.
     pub(crate) fn new(sets: &[Arc<AddressSet>], family: Family) -> AddressClasses {
         let highest = family.highest();
         let of_set = vec![Vec::new(); sets.len()];
         let mut all =
             AddressClasses { starts: Vec::new(), classes: Vec::new(), first: Vec::new(), of_set, highest };
-        // Even edges of a set begin a range, and odd ones follow its end.
+
+        // The edge with this number in a set. Even edges begin a range, and odd ones follow its end.
         let edge = |set: usize, number: usize| {
             let (first, last) = sets[set].range(family, number / 2)?;
             let address =
                 if number.is_multiple_of(2) { first } else { (last < highest).then(|| last + 1)? };
             Some(Reverse((address, set, number)))
         };
+
+        // The heap has the next edge of each set. `open` has the sets that contain the addresses from `start` on, and `known` the class of
+        // each combination of sets so far.
         let mut edges: BinaryHeap<_> = (0..sets.len()).filter_map(|set| edge(set, 0)).collect();
         let (mut open, mut known, mut start) = (BTreeSet::new(), BTreeMap::new(), 0);
         while let Some(Reverse((address, set, number))) = edges.pop() {
@@ -49,6 +55,7 @@ impl AddressClasses {
             }
             edges.extend(edge(set, number + 1));
         }
+
         all.add(start, &open, &mut known);
         all
     }

@@ -1,4 +1,5 @@
-//! A set of packets of one IP version: for each field of the packet, the ranges of its values.
+//! An [`Area`] is a set of packets of one IP version, with ranges of values for each field, such as "TCP to the ports 80-90 from anywhere".
+//! The searches describe rules and their results with areas.
 
 use std::net::SocketAddr;
 
@@ -63,7 +64,7 @@ impl Area {
         value.into_iter().fold(self, |area, value| area.with(dimension, [(value, value)]))
     }
 
-    /// Areas with the packets whose answers are in this one.
+    /// The first packets whose replies are in this area: one area for ICMP, and one for the protocols with ports.
     pub(crate) fn requests(&self) -> [Area; 2] {
         let [protocol, port, source_port, source, destination] = self.ranges.clone();
         // An ICMP answer has another type and the same code.
@@ -111,6 +112,7 @@ impl Area {
                 if icmp.is_some() { 0 } else { self.first(port) },
             )
         };
+
         let (source, destination) =
             (end(Dimension::Source, Dimension::SourcePort), end(Dimension::Destination, Dimension::Port));
         let connection = ConnectionState::of_first(protocol, icmp);
@@ -132,6 +134,7 @@ impl Area {
         self.first::<u8>(Dimension::Protocol) == self.family.select(ICMP, ICMP_V6)
     }
 
+    /// The lowest value of a field, or 0 if the area does not restrict it.
     pub(crate) fn first<N: Default + TryFrom<u128>>(&self, dimension: Dimension) -> N {
         let range = self.ranges(dimension).and_then(|ranges| ranges.first());
         range.and_then(|(first, _)| N::try_from(*first).ok()).unwrap_or_default()

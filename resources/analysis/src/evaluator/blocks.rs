@@ -1,4 +1,5 @@
-//! The blocked addresses, from which a host accepts no connection.
+//! The blocked addresses, from which a host accepts no connection. A *block* is a GlobalNetworkSet that `block` has written, for all hosts or
+//! for one.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -11,7 +12,7 @@ use appliance_resources::{Kind, ResourceKey};
 use super::address_set::{AddressSet, AddressUnion};
 use super::objects::Objects;
 
-/// Smaller blocks are joined, so that a packet needs few lookups.
+/// Blocks with fewer ranges than this are joined into one set, so that a packet needs few lookups.
 const LARGE: usize = 256;
 
 /// The blocks of all hosts.
@@ -27,10 +28,12 @@ type Block = (ResourceKey, Arc<AddressSet>);
 #[derive(Default, PartialEq, Eq)]
 pub(super) struct Blocks {
     pub(super) each: Vec<Block>,
+    /// The addresses of all of them.
     pub(super) all: AddressUnion,
 }
 
 impl ClusterBlocks {
+    /// Collects the blocks that have not expired. Without a time, none has.
     pub(super) fn new(objects: &Objects, now: Option<Time>) -> ClusterBlocks {
         let mut common = Vec::new();
         let mut limited = BTreeMap::<String, Vec<Block>>::new();

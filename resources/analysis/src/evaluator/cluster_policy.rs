@@ -1,4 +1,7 @@
-//! The part of the preparation that all hosts share: the order of the policies, their selectors and their rules.
+//! The part of an evaluator's preparation that all hosts share: the order of the policies, their selectors and their rules.
+//!
+//! A cluster can have thousands of policies, and most changes concern one. So the rules of a policy are prepared only when an endpoint needs
+//! them, and [`ClusterPolicy::with_changes`] keeps all that a change does not touch.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +31,7 @@ const POLICY_KINDS: [Kind; 2] = [Kind::GlobalNetworkPolicy, Kind::NetworkPolicy]
 #[derive(Default)]
 pub(crate) struct ClusterPolicy {
     pub(crate) objects: Objects,
+    /// The addresses that the selectors in rules stand for.
     pub(super) members: Arc<Members>,
     /// The time for rules and blocks that expire. `None`: none has expired.
     pub(super) now: Option<Time>,
@@ -140,7 +144,7 @@ impl ClusterPolicy {
         self.blocks.get_or_init(|| ClusterBlocks::new(&self.objects, self.now)).of_host(node)
     }
 
-    /// The members of sets after a change, and the unchanged policies that stay prepared with them.
+    /// The addresses behind the selectors after a change, and which of the unchanged policies stay prepared with them.
     fn members_after(&self, changed: &[ResourceKey], objects: &Objects) -> (Arc<Members>, Reusable) {
         let is_block = |key| {
             [&self.objects, objects]
@@ -148,10 +152,12 @@ impl ClusterPolicy {
                 .filter_map(|state| state.get(key))
                 .all(|set| set.block().is_some())
         };
+
         if !changed.iter().any(|key| affects_other_policies(key) && !is_block(key)) {
             self.members.remove_unused();
             return (Arc::clone(&self.members), Reusable::All);
         }
+
         let members = Members::new(objects);
         let sets = members.reuse_unchanged(&self.members);
         (Arc::new(members), Reusable::WithSets(sets.iter().map(Arc::as_ptr).collect()))
@@ -294,7 +300,7 @@ impl Placement {
         }
     }
 
-    /// Policies whose tier does not exist are the last.
+    /// The order of evaluation: by tier, and then within the tier. Policies whose tier does not exist are the last.
     fn compare(&self, other: &Placement) -> Ordering {
         // The sum makes 0 of -0, which is a different number for `total_cmp`.
         let number = |order: Option<f64>| order.unwrap_or(f64::INFINITY) + 0.0;

@@ -1,4 +1,7 @@
-//! Lists the conditions that can decide about a packet, each as the region in which it is true.
+//! Lists everything that can decide about a packet at a host, for the searches that divide all packets into groups with one verdict.
+//!
+//! Each condition is a [`Region`], the set of packets for which it is true. The rules have such conditions, and so have the built-in checks:
+//! the failsafe port of SSH is the region "TCP to port 22". A check in `visit.rs` that has no region here is invisible to the searches.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,7 +30,7 @@ const SPECIAL_TYPES: [(u8, &[u8]); 2] =
 /// The source addresses that each workload may use.
 const UNASSIGNED: [&str; 3] = ["0.0.0.0/32", "::/128", "fe80::/10"];
 
-/// A rule with its place.
+/// A rule with its policy, and its position there.
 #[derive(Clone, Copy)]
 pub(crate) struct PlacedRule<'a> {
     pub(crate) policy: &'a ResourceKey,
@@ -81,7 +84,7 @@ impl Evaluator {
         names.into_iter().map(String::as_str).collect()
     }
 
-    /// The built-in checks treat two interfaces alike if this value is equal for them, unless an endpoint or a rule names them.
+    /// A key that is equal for two interfaces if the built-in checks treat them alike, unless an endpoint or a rule names them.
     pub(crate) fn role_of(&self, interface: &str) -> impl Ord + use<> {
         (self.bridge(interface), self.is_named_bridge(interface), self.settings.is_workload(interface))
     }
@@ -188,6 +191,7 @@ impl Evaluator {
             regions.extend(BRIDGE_SERVICES.map(|(protocol, number)| port(protocol, number)));
             regions.extend(DHCP_SERVER_PORTS.map(|number| from_port(protocol(UDP), Some(number))));
         }
+
         if !self.blocks.is_empty() {
             regions.push(
                 Region::from(Area::all(family)).with_addresses(Dimension::Source, Some(&self.blocks.all)),
@@ -223,7 +227,7 @@ impl Evaluator {
 }
 
 impl Endpoint {
-    /// The source of a workload is checked in its replies too, so there are regions for both ends.
+    /// The regions for the addresses that a workload may send from. Its replies are checked too, so there are regions for both ends.
     pub(super) fn source_regions(&self, family: Family) -> Vec<Region> {
         if self.key.kind != Kind::WorkloadEndpoint {
             return Vec::new();
@@ -265,6 +269,7 @@ pub(crate) fn interfaces_at_side<'a>(
         };
         names.extend(failsafes.iter().filter_map(|open| open.interface.as_deref()));
     }
+
     // A host can have hundreds of guest bridges, so one stands for all of its kind.
     let mut bridges = BTreeMap::new();
     for name in states.iter().flat_map(|host| host.host.interfaces.keys()) {
@@ -272,6 +277,7 @@ pub(crate) fn interfaces_at_side<'a>(
             .entry(states.map(|host| (host.bridge(name), host.is_named_bridge(name))))
             .or_insert(name.as_str());
     }
+
     bridges.remove(&[(None, false); 2]);
     names.extend(bridges.into_values());
     names.remove(ANY_INTERFACE);

@@ -26,6 +26,7 @@ pub(crate) struct Difference<'a> {
     pub(crate) concerns_replies: bool,
 }
 
+/// A rule before and after the change. `None` stands for a rule that is added or removed.
 type RulePair<'a> = [Option<&'a Rule>; 2];
 
 type StageTier<'a> = (Stage, &'a Tier);
@@ -35,6 +36,7 @@ impl<'a> Difference<'a> {
         Difference::at(before, after, compared_interfaces(before, after))
     }
 
+    /// The difference for the endpoints at these interfaces.
     pub(crate) fn at<'n>(
         before: &'a Evaluator,
         after: &'a Evaluator,
@@ -45,6 +47,7 @@ impl<'a> Difference<'a> {
             && before.cluster_access == after.cluster_access
             && before.blocks == after.blocks
             && before.interfaces.closes_unknown_workloads == after.interfaces.closes_unknown_workloads;
+
         let mut rules = Vec::new();
         let mut pairs = interfaces
             .into_iter()
@@ -54,7 +57,8 @@ impl<'a> Difference<'a> {
                 (Some(before), Some(after)) => compare_endpoints(before, after, &mut rules),
                 (before, after) => before.is_none() && after.is_none(),
             });
-        // A policy applies in several stages.
+
+        // A policy applies in several stages, so the same pair can occur several times.
         let identity = |pair: &RulePair<'a>| pair.map(|rule| rule.map(std::ptr::from_ref));
         let mut seen = BTreeSet::new();
         rules.retain(|pair| seen.insert(identity(pair)));
@@ -105,6 +109,7 @@ impl<'a> Difference<'a> {
             };
             rules.iter().any(|[before, after]| action(*before) != action(*after))
         };
+
         differs(first)
             || (self.concerns_replies && first.reply(ConnectionState::New).as_ref().is_some_and(differs))
     }
@@ -165,8 +170,10 @@ fn compare_endpoints<'a>(before: &'a Endpoint, after: &'a Endpoint, rules: &mut 
     })
 }
 
-/// Separates the tiers of commands that the other endpoint lacks, as the second list. Such a tier passes on all packets that its
-/// rules do not match, so the first `deny` of a host differs only by its own rules.
+/// Divides the tiers of an endpoint into those to compare, and the tiers of commands that the other endpoint lacks.
+///
+/// A tier of commands passes on all packets that its rules do not match. So the first `deny` of a host, which adds such a tier, differs only
+/// by its own rules.
 fn split_tiers<'a>(endpoint: &'a Endpoint, other: &Endpoint) -> (Vec<StageTier<'a>>, Vec<StageTier<'a>>) {
     let tiers = endpoint.tiers.iter().flat_map(|(stage, tiers)| tiers.iter().map(move |tier| (*stage, tier)));
 
@@ -184,7 +191,8 @@ fn rules_of((stage, tier): StageTier<'_>) -> impl Iterator<Item = &Rule> {
     tier.policies.iter().flat_map(move |policy| policy.of(stage.info().direction()))
 }
 
-/// A policy with another order counts as deleted and created. So all other policies have the same sequence in both tiers.
+/// Collects the rules that differ in one tier. A policy with another order counts as deleted and created, so all other policies have the same
+/// sequence in both states.
 fn compare_tiers<'a>(
     before: &'a Tier,
     after: &'a Tier,
@@ -212,7 +220,7 @@ fn compare_rules<'a>(before: &'a [Rule], after: &'a [Rule]) -> impl Iterator<Ite
     pairs.filter(|[before, after]| before != after)
 }
 
-/// Two lists without the items with which both begin, and with which both end.
+/// Two lists without their common prefix and their common suffix.
 pub(crate) fn without_same_ends<'a, T>(
     one: &'a [T],
     other: &'a [T],

@@ -1,4 +1,7 @@
 //! Divides the values of one field of a packet, so that each condition is true for all values of a part or for none.
+//!
+//! For example, the conditions "port 80" and "ports 80-90" divide all ports into three parts: 80 with both conditions, 81-90 with the second,
+//! and the rest with none. A search then needs only one value of each part.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,9 +27,11 @@ pub(crate) fn divide<'c, C>(
             edges.extend([(*first, position), (last.saturating_add(1), position)]);
         }
     }
+
     if edges.is_empty() && !values.is_empty() {
         return vec![(values.clone(), everywhere)];
     }
+
     edges.sort_unstable();
 
     // Each edge switches one condition on or off. The additional edge ends the last part.

@@ -1,4 +1,5 @@
-//! An endpoint of the host, with everything that decides about its packets.
+//! An endpoint of the host, prepared for evaluation: the policies that select it, sorted into stages and tiers, and its profiles. If one of
+//! these objects is invalid, the stages that depend on it are closed.
 
 use std::collections::BTreeMap;
 use std::iter;
@@ -22,7 +23,7 @@ pub(super) struct Endpoint {
     pub(super) profiles: Vec<Profile>,
     /// The stages that are closed, and the object that cannot be used.
     pub(super) closed: BTreeMap<Stage, ResourceKey>,
-    /// `None` unless it is the endpoint of a protected host.
+    /// The options of `protect` for guests and forwarding. `None` unless it is the endpoint of a protected host.
     pub(super) scope: Option<Scope>,
     /// Whether it denies nothing.
     pub(super) is_observed: bool,
@@ -30,7 +31,7 @@ pub(super) struct Endpoint {
 }
 
 impl Endpoint {
-    /// `None` if the object is no endpoint.
+    /// Prepares the endpoint with this key. `None` if the object is no endpoint.
     pub(super) fn new(key: ResourceKey, cluster: &ClusterPolicy) -> Option<Endpoint> {
         let (objects, members) = (&cluster.objects, &cluster.members);
         let (kind, labels, names, nets) = match objects.get(&key)? {
@@ -44,10 +45,12 @@ impl Endpoint {
             }
             _ => return None,
         };
+
         let needed = names.iter().map(|name| ResourceKey::global(Kind::Profile, name));
         let profiles = objects.check(iter::once(key.clone()).chain(needed)).and_then(|()| {
             names.iter().map(|name| Profile::new(name, objects, members, cluster.now)).collect()
         });
+
         let mut endpoint = Endpoint {
             kind,
             scope: match objects.get(&key)? {
@@ -61,10 +64,12 @@ impl Endpoint {
             closed: BTreeMap::new(),
             key,
         };
+
         match profiles {
             Ok(profiles) => endpoint.profiles = profiles,
             Err(unusable) => endpoint.close(&unusable, false),
         }
+
         for policy in cluster.selecting(&labels) {
             match cluster.rules(policy) {
                 Ok(rules) => endpoint.add(&policy.placement, rules),

@@ -1,4 +1,5 @@
-//! What decides about a connection, and which other rules match it. The effects of a change are found with these answers.
+//! Explains the verdict for a connection: which rule or check decides, and which other rules match it too. The table of access takes its
+//! causes from here, and the warnings compare the matching rules to find one that is overruled.
 
 use appliance_resources::packet::stage::Stage;
 use appliance_resources::packet::{ICMP, ICMP_V6, Packet, SCTP, TCP, UNPOLICED};
@@ -52,6 +53,7 @@ pub(crate) enum Passage {
 }
 
 impl Evaluator {
+    /// How much passes of the connection that begins with this packet.
     pub(crate) fn passage(&self, first: &Packet) -> Passage {
         let connection = self.connection(first, Steps::Omitted);
 
@@ -137,6 +139,7 @@ impl<'a> Explanation<'a> {
             is_tracked: !connection.request.skips_tracking,
             denies_only_reply: connection.denied_reply().is_some(),
         };
+
         let Some(stage) = evaluation.decided_by() else { return undecided };
 
         let is_ingress = stage.stage.info().is_ingress();

@@ -118,7 +118,8 @@ impl Evaluator {
         }
     }
 
-    /// The kernel does not know which table has translated a packet, so each translation to the target of a forward counts.
+    /// Whether our NAT needs a forwarded packet. The kernel does not know which table has translated a packet, so each translation to the
+    /// target of a forward counts.
     fn is_for_nat(&self, packet: &Packet) -> bool {
         let mut targets = self.nat.iter().filter_map(|nat| nat.forward()?.address);
         let is_to_target = packet.translated_to.is_some_and(|to| targets.any(|target| target == to.ip()));

@@ -1,4 +1,5 @@
-//! Which endpoint each interface of the host has.
+//! Decides which endpoint applies to each interface of the host. A HostEndpoint names its interface or has one of its addresses, and a
+//! WorkloadEndpoint names the interface that leads to its workload.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -26,6 +27,7 @@ impl Interfaces {
             // The endpoints are sorted by name, and the first one wins.
             endpoints.iter().find(|(_, endpoint)| matches(endpoint)).map(|(key, _)| (*key).clone())
         };
+
         let named = endpoints.iter().map(|(_, endpoint)| endpoint.spec.interface_name.as_str());
         let names = named.chain(host.interfaces.keys().map(String::as_str));
         let mut own: BTreeMap<String, ResourceKey> = names
@@ -36,7 +38,9 @@ impl Interfaces {
                 Some((name.to_owned(), find(&|endpoint| is_at(endpoint, name, addresses)).or_else(earlier)?))
             })
             .collect();
+
         own.extend(workloads(host, settings, objects));
+
         let has_workloads = objects.of_kind(Kind::WorkloadEndpoint).next().is_some();
         Interfaces {
             own,

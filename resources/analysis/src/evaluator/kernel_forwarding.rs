@@ -1,4 +1,5 @@
-//! The settings for forwarding that the administrator of a host has made.
+//! What the kernel of a host forwards by the settings of its administrator: the sysctls for forwarding, and the bridges. `forwarding` adds
+//! what the node switches on for our NAT.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +23,7 @@ pub struct KernelForwarding {
 }
 
 impl KernelForwarding {
-    /// `None` if the host has not described its network.
+    /// Reads the settings from the description of a network. `None` if the host has not described it.
     pub fn of(network: &HostNetwork) -> Option<KernelForwarding> {
         if !network.is_described() {
             return None;
@@ -57,6 +58,7 @@ impl KernelForwarding {
         Some(forwarding)
     }
 
+    /// Whether the kernel routes or bridges a packet from one interface to the other.
     pub(super) fn passes(&self, family: Family, from: &str, to: &str) -> bool {
         self.routes(family, from) || (from == to && self.bridges.contains(from))
     }

@@ -1,7 +1,8 @@
-//! The addresses and named ports that selectors in rules stand for.
+//! Finds the *members* of the selectors in rules: the addresses and named ports of the objects that a selector matches.
 //!
-//! All endpoints and network sets of the cluster contribute, not only those of the host. A selector does not copy their networks.
-//! It refers to each large set, and to the joined networks of neighbouring small ones, which selectors share too.
+//! All endpoints and network sets of the cluster contribute, not only those of the host. A selector does not copy their networks, because a
+//! list can have a million. It refers to each large set. Neighbouring small sets form a *run*, whose networks are joined into one set, so
+//! that a packet needs few lookups. Selectors share these joined sets too.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -44,7 +45,7 @@ struct Contributor {
     unusable: Option<ResourceKey>,
     labels: Labels,
     addresses: Arc<AddressSet>,
-    /// Contributors with the same number can be joined.
+    /// The number of its run. Only contributors of one run are joined.
     run: usize,
     /// Each named port with each address.
     ports: Vec<(String, Protocol, u16, IpAddr)>,
@@ -109,7 +110,8 @@ impl Members {
         self.joined.lock().unwrap_or_else(PoisonError::into_inner).retain(|_, set| set.strong_count() > 0);
     }
 
-    /// Without this, each revision would add a copy of the small sets while unchanged selectors keep theirs.
+    /// Takes over the joined sets of an earlier state. Otherwise each revision would add a copy of the small sets, while unchanged selectors
+    /// keep theirs.
     fn reuse_joined(&self, earlier: &Members) {
         let identity = |found: &Contributor| Arc::as_ptr(&found.addresses);
         let now: BTreeMap<_, usize> = self.contributors.iter().map(identity).zip(0..).collect();
@@ -138,6 +140,7 @@ impl Members {
         )))
     }
 
+    /// The addresses of these contributors as one set.
     fn join(&self, positions: &[usize]) -> Arc<AddressSet> {
         if let [only] = positions {
             return Arc::clone(&self.contributors[*only].addresses);
@@ -162,7 +165,7 @@ impl Members {
         unusable.map_or(Ok(selected), Err)
     }
 
-    /// The contributors with the values that the selector needs. `None` if it needs no certain value.
+    /// The contributors that have a label value which the selector requires. `None` if it requires no particular value.
     fn candidates(&self, selector: &Selector) -> Option<Vec<usize>> {
         let restrictions = selector.restrictions();
         let (label, values) = restrictions.iter().find_map(|(label, restriction)| match restriction {
@@ -222,6 +225,7 @@ impl Contributor {
             }
             _ => return None,
         };
+
         // One invalid endpoint must not close all hosts. Its addresses count as far as they can be read.
         let is_set = matches!(key.kind, Kind::GlobalNetworkSet | Kind::NetworkSet);
         let unusable = (is_set && !objects.is_usable(key)).then(|| key.clone());
@@ -230,6 +234,7 @@ impl Contributor {
                 .filter_map(|net| Some((name.clone(), *protocol, *port, parse_net(net)?.addr())))
                 .collect()
         };
+
         let ports = ports.iter().flat_map(with_addresses).collect();
         let labels = labels.into_iter().map(|(label, value)| (label.to_owned(), value.to_owned())).collect();
         Some(Contributor { unusable, labels, addresses: Arc::clone(objects.addresses(key)?), run: 0, ports })

@@ -175,7 +175,7 @@ impl Evaluator {
         }
     }
 
-    /// The same for one of many hosts, which share most of the preparation.
+    /// Prepares one of many hosts, which share most of the preparation in `cluster`.
     pub(crate) fn in_cluster(host: Host, cluster: &ClusterPolicy) -> Evaluator {
         let settings = cluster.settings(&host.name);
         let interfaces = Interfaces::new(&host, &settings, &cluster.objects);
@@ -189,6 +189,7 @@ impl Evaluator {
                 AnyResource::ClusterAccess(access) => Some(access.spec.parsed_nets()),
                 _ => None,
             });
+
         Evaluator {
             blocks: cluster.blocks(&host.name),
             nat: cluster.nat_of(&host.name),
@@ -245,6 +246,7 @@ impl Evaluator {
             false if matches!(first.protocol, TCP | SCTP | ICMP | ICMP_V6) => ConnectionState::Invalid,
             false => ConnectionState::New,
         };
+
         // Only untracked policy and the checks of workloads can deny a packet of an established connection.
         let needs_reply =
             !is_tracked || self.has_untracked_policy || self.interfaces.closes_unknown_workloads;

@@ -1,5 +1,7 @@
-//! Finds the rule with which a user has asked for a connection. Defaults, such as open outgoing traffic, ask for none. Only
-//! SSH counts without a rule, because its loss locks the user out.
+//! Finds the rule with which a user has asked for a connection, such as `allow 80/tcp` for a packet to port 80.
+//!
+//! If another program drops such a connection, that is a problem to report, and the result names all connections of that rule together. A
+//! default, such as open outgoing traffic, asks for no connection. Only SSH counts without a rule, because its loss locks the user out.
 
 use appliance_resources::address::Family;
 use appliance_resources::host::drop_problem::{Direction, NamedConnections};
@@ -35,6 +37,8 @@ impl Evaluator {
         };
 
         let rule = self.naming_rule(first)?;
+
+        // Two variations of the packet show whether the rule names its port, and whether it names its container.
         let names_ports = self.naming_rule(&without_port(first)).as_ref() != Some(&rule);
         let is_to_container = self
             .beside_container(first)
@@ -72,6 +76,7 @@ impl Evaluator {
             && (self.scope().is_some() || packet.destination.port() == SSH_PORT)
     }
 
+    /// The rule, the NAT or the failsafe port of SSH that asks for this connection.
     fn naming_rule(&self, first: &Packet) -> Option<NamingRule> {
         let evaluation = self.evaluate_connection(first).request;
         if evaluation.verdict == Verdict::Deny {

@@ -1,4 +1,5 @@
-//! The objects at one revision, and the labels that selectors see.
+//! The objects of a cluster at one revision, with what is cached for each: whether it is valid, its parsed addresses and its title. This file
+//! also calculates the labels that selectors see, which include those that an endpoint inherits from its profiles.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -20,10 +21,10 @@ use crate::words;
 #[derive(Clone, Default)]
 pub(crate) struct Objects(BTreeMap<Arc<ResourceKey>, Arc<Object>>);
 
-/// Revisions with the same object share it, the result of its validation, and its parsed networks.
+/// An object with its cached properties. The revisions that have the same object share this value.
 struct Object {
     resource: AnyResource,
-    /// Each revision searches for the objects with these properties, which few have.
+    /// Whether a rule has DNS names. Each revision searches for the few objects with this property, or with the next one.
     has_names: bool,
     expires: bool,
     is_usable: OnceLock<bool>,
@@ -58,7 +59,7 @@ pub type Changes = BTreeMap<ResourceKey, Option<AnyResource>>;
 pub(crate) type AllLabels<'a> = BTreeMap<&'a str, &'a str>;
 
 impl Objects {
-    /// Adds the changes of the policies that admit the connections of NAT, which are not stored.
+    /// Adds the changes of the *admissions*: the policies that are derived from each NatPolicy to allow its connections, and are not stored.
     pub(crate) fn with_admissions(&self, mut changes: Changes) -> Changes {
         // A caller can try another version of a derived policy, which must then stay as it is.
         let of_stored = changes
@@ -78,7 +79,7 @@ impl Objects {
         changes
     }
 
-    /// The key that the policy of a NatPolicy has after these changes.
+    /// The key that the policy of a NatPolicy has after these changes. It is the usual one, unless a stored policy has taken that.
     pub(crate) fn admission_key(&self, changes: &Changes, keys: &Keys) -> ResourceKey {
         let is_taken = self.get_after(changes, &keys.usual).is_some_and(|policy| !policy.meta().is_derived);
 

@@ -1,4 +1,8 @@
-//! What an exposure needs to know: the settings, the rules of each endpoint, and what decides about some packets of each rule.
+//! The queries with which `status` and the searches read an evaluator.
+//!
+//! The methods of [`Evaluator`] here return its settings, or a variant of it, such as the same host without blocks. [`OpenPorts`] lists the
+//! rules of one HostEndpoint, and evaluates a few sample packets of each. That shows whether a rule is overruled, as `deny 22/tcp` is by the
+//! failsafe port of SSH.
 
 use std::collections::BTreeMap;
 use std::convert::identity;
@@ -30,7 +34,8 @@ pub(crate) type RuleRef<'a> = (&'a ResourceKey, usize);
 pub(super) const TO_HOST: [Stage; 3] = [Stage::UntrackedIngress, Stage::PreDnat, Stage::Input];
 pub(super) const FROM_HOST: [Stage; 2] = [Stage::UntrackedEgress, Stage::Output];
 
-/// The samples of a rule. The first one lies inside of each range, because other rules often name the ends, such as 0.0.0.0/8.
+/// How the three sample packets of a rule choose the value of each field: inside the first range, the lowest, and the highest. The first one
+/// is inside because other rules often name the ends, such as 0.0.0.0/8.
 const PICKS: [Pick; 3] =
     [|(first, last), _| first + (last - first) / 3, |(first, _), _| first, |_, (_, last)| last];
 
@@ -41,6 +46,7 @@ pub(crate) struct OpenPorts<'a> {
 }
 
 impl Evaluator {
+    /// One value for each HostEndpoint of the host.
     pub(crate) fn open_ports(&self) -> impl Iterator<Item = OpenPorts<'_>> {
         let endpoints = self.endpoints.values().filter(|endpoint| endpoint.key.kind == Kind::HostEndpoint);
         endpoints.map(move |endpoint| OpenPorts { evaluator: self, endpoint })
@@ -97,6 +103,7 @@ impl Evaluator {
         self.packet(packet, Steps::Omitted, false).verdict == Verdict::Allow
     }
 
+    /// Whether an interface is a bridge for containers or virtual machines.
     pub(crate) fn leads_to_guests(&self, interface: &str) -> bool {
         if self.scope().is_some() {
             self.bridge(interface).is_some() || self.is_named_bridge(interface)
@@ -111,6 +118,7 @@ impl Evaluator {
         for (name, _) in self.interfaces.own.iter().filter(|(_, key)| key.kind == Kind::HostEndpoint) {
             interfaces.insert(name.clone(), self.host.interfaces.get(name).cloned().unwrap_or_default());
         }
+
         if self.interfaces.any.is_some() || interfaces.is_empty() {
             interfaces
                 .insert(ANY_INTERFACE.to_owned(), self.host.interfaces.values().flatten().copied().collect());

@@ -1,4 +1,5 @@
-//! Tells whether hosts have the same policy, which is much faster than preparing an evaluator for each.
+//! Tells whether hosts have the same policy, so that a search needs to visit only one of them. The *outline* of a host has all that its
+//! evaluator would take from the objects, and comparing outlines is much faster than preparing an evaluator for each host.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

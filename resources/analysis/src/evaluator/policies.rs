@@ -13,7 +13,7 @@ use super::members::Members;
 use super::objects::Objects;
 use super::rule::Rule;
 
-/// A packet skips this many policies at once if none of them has a rule for its port.
+/// The number of neighbouring policies that form a block. A packet skips a whole block if none of its rules is for the packet's port.
 const POLICIES_IN_BLOCK: usize = 32;
 
 /// The policies of a tier that apply to an endpoint in one stage.
@@ -54,6 +54,7 @@ impl Tier {
 
     /// Adds the next policy of a stage. `default_action` is that of the Tier object.
     pub(super) fn add(&mut self, policy: &Arc<Rules>, stage: Stage, default_action: TierAction) {
+        // A policy of `allow --address` must not close forwarding for other packets, so it does not bring in the tier's default action.
         if stage.info().policies != PolicyClass::Forward || !policy.only_opens_addresses() {
             self.default_action = default_action;
             self.is_of_commands = is_tier_of_commands(&self.name);

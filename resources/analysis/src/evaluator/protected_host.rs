@@ -1,4 +1,7 @@
-//! What the endpoint of a protected host decides without a rule (`appliance_resources::protection`).
+//! The built-in decisions of a host that `protect` has closed, which need no rule (see `appliance_resources::protection`).
+//!
+//! Its *guests*, the containers and virtual machines behind its bridges, reach its DNS and DHCP servers. The host reaches its resolvers and
+//! its containers. Other machines reach a container only at its published ports. `visit.rs` asks these methods before and after the rules.
 
 use appliance_resources::packet::stage::Stage;
 use appliance_resources::packet::{Packet, TCP, UDP};
@@ -20,7 +23,7 @@ pub(super) struct ProtectedHost<'a> {
 }
 
 impl<'a> ProtectedHost<'a> {
-    /// `None` for any other endpoint.
+    /// Returns `None` if the endpoint is not that of a protected host.
     pub(super) fn new(
         evaluator: &'a Evaluator,
         endpoint: &'a Endpoint,
@@ -71,6 +74,7 @@ impl<'a> ProtectedHost<'a> {
         }
     }
 
+    /// Why the host denies a forwarded packet that no rule has decided. `None` if the packet passes.
     fn why_not_forwarded(&self) -> Option<Reason<'static>> {
         let from = self.bridge(self.seen.arriving);
         if self.scope.closes_forwarding {

@@ -1,4 +1,6 @@
-//! The packets for which a condition is true, without a copy of the addresses that it names.
+//! A [`Region`] is the set of packets for which a condition is true, such as "TCP to port 22 from the list `office`".
+//!
+//! It is an [`Area`] whose addresses are references to shared sets, because a copy of a long list for each rule would be too large.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +16,7 @@ use super::area::{Area, Dimension};
 /// The packets of an area that have certain addresses.
 #[derive(Clone)]
 pub(crate) struct Region {
-    /// It has all addresses.
+    /// The protocols and ports. It does not restrict the addresses.
     pub(crate) area: Area,
     /// The addresses for each of [`Dimension::ADDRESSES`]. `None` stands for all.
     pub(crate) ends: [Option<AddressUnion>; 2],

@@ -1,4 +1,5 @@
-//! The selectors of policies and rules with all their restrictions: namespaces, service accounts and negations.
+//! Combines the selector fields of a policy or a rule into one selector, as Calico does. For example, a `namespaceSelector` becomes a
+//! condition for the labels that each endpoint inherits from its namespace.
 
 use std::str::FromStr;
 
@@ -24,6 +25,7 @@ pub(super) fn policy_selector(spec: &PolicySpec, namespace: Option<&str>) -> Res
         let namespaces = in_namespaces(&namespaces).and(Selector::has(NAMESPACE));
         selector = selector.with_all_as(NAMESPACE).and(namespaces);
     }
+
     if let Some(accounts) = optional(&spec.service_account_selector)? {
         let accounts = accounts.with_label_prefix(SERVICE_ACCOUNT_PREFIX);
         selector = match namespace {
@@ -31,13 +33,15 @@ pub(super) fn policy_selector(spec: &PolicySpec, namespace: Option<&str>) -> Res
             Some(_) => selector.and(accounts),
         };
     }
+
     Ok(match namespace {
         Some(namespace) => selector.and(Selector::label_in(NAMESPACE, [namespace.to_owned()])),
         None => selector,
     })
 }
 
-/// The addresses for the source or the destination of a rule. `namespace` is that of the policy.
+/// The addresses for the source or the destination of a rule. `namespace` is that of the policy. With `has_exception`, `notSelector` stays a
+/// separate set of addresses to exclude, and is not merged into the selector.
 pub(super) fn peers(
     entity: &EntityRule,
     namespace: Option<&str>,
@@ -54,6 +58,7 @@ pub(super) fn peers(
             optional(&accounts.selector)?.map(|selector| selector.with_label_prefix(SERVICE_ACCOUNT_PREFIX)),
         );
     }
+
     match (optional(&entity.namespace_selector)?, namespace) {
         (Some(namespaces), _) => parts.push(in_namespaces(&namespaces)),
         // The rule of a NetworkPolicy selects only in its own namespace.
@@ -62,6 +67,7 @@ pub(super) fn peers(
         }
         (None, _) => {}
     }
+
     Ok(match parts.into_iter().reduce(Selector::and) {
         Some(selector) if !has_exception => {
             let excluded = not_selector.map(Selector::negated);

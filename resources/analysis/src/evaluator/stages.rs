@@ -1,4 +1,7 @@
-//! Leads a packet through the stages on its path.
+//! Leads a packet through the stages on its path through one host.
+//!
+//! For each netfilter hook on the path, it takes the stages of that hook from the table in `appliance_resources::packet::stage`, and finds
+//! the endpoint at the packet's interface. `visit.rs` decides what that endpoint does. The first denial ends the evaluation.
 
 use appliance_resources::packet::always_open::NEIGHBOUR_DISCOVERY;
 use appliance_resources::packet::stage::{
@@ -30,13 +33,15 @@ impl Evaluator {
         evaluation
     }
 
-    /// `is_reply`: connection tracking knows that this host has seen the other direction first.
+    /// Evaluates all stages for one packet. `is_reply` says that connection tracking has seen the other direction first.
     pub(super) fn packet(&self, packet: Packet, steps: Steps, is_reply: bool) -> Evaluation<'_> {
         let verdict = Verdict::Allow;
         let mut evaluation = Evaluation { packet, verdict, skips_tracking: false, stages: Vec::new() };
         if evaluation.packet.source.is_ipv6() && !self.settings.applies_to_ipv6 {
             return evaluation;
         }
+
+        // The side of the host at which an untracked or pre-DNAT rule has accepted the packet. Its later HostEndpoint stages are skipped.
         let mut accepted = None;
         // The path can change between two hooks, if a packet is not translated.
         let mut step = 0;
@@ -47,6 +52,7 @@ impl Evaluator {
                 if info.hook != *hook || !self.meets(&evaluation.packet, info.packets) {
                     continue;
                 }
+
                 if let Some(reason) = self.denial_without_endpoint(stage, &evaluation.packet, is_reply) {
                     evaluation.deny(stage, reason);
                     return evaluation;
@@ -58,6 +64,7 @@ impl Evaluator {
                 if is_accepted && !self.is_closed(stage, &info, &evaluation.packet) {
                     continue;
                 }
+
                 let Some(trace) = self.stage(stage, &info, &evaluation.packet, steps) else { continue };
                 let is_allowed = (trace.verdict, trace.reason) == (Verdict::Allow, Reason::Rule);
                 evaluation.verdict = trace.verdict;
@@ -194,7 +201,7 @@ impl Evaluator {
         }
     }
 
-    /// An untracked packet keeps its destination. If that is the host itself, the packet goes there.
+    /// Marks a packet that an untracked policy has accepted, and takes back its translation. If it was addressed to the host, it goes there.
     ///
     /// A packet that arrives at `lo` has left there before. The kernel has tracked it then, and continues to do so.
     fn skip_tracking(&self, evaluation: &mut Evaluation<'_>, info: &StageInfo) {
@@ -203,12 +210,14 @@ impl Evaluator {
         if is_tracked || info.allow != OnAllow::SkipHostEndpointUntracked {
             return;
         }
+
         evaluation.skips_tracking = true;
         packet.connection = ConnectionState::Untracked;
         let is_translated = packet.translated_to.take().is_some();
         if let Some(to) = packet.leaves_untranslated.take() {
             packet.path = Path::Out { to };
         }
+
         let own = self.host.has_address(packet.destination.ip());
         if let (true, true, Path::Through { from, .. }) = (is_translated, own, &packet.path) {
             packet.path = Path::In { from: from.clone() };
@@ -256,6 +265,7 @@ impl Evaluator {
         stage == Stage::WorkloadToHost && (is_known || is_to_port)
     }
 
+    /// The endpoint whose policy applies at an interface in one stage: its own, or else the one for all interfaces.
     fn endpoint_at(&self, interface: &str, stage: Stage, info: &StageInfo) -> At<'_> {
         let is_workload = self.settings.is_workload(interface);
         let own = self.interfaces.own.get(interface).and_then(|key| self.endpoints.get(key));
@@ -267,12 +277,14 @@ impl Evaluator {
                 None => At::NoEndpoint,
             };
         }
+
         let own = own.filter(|_| !is_workload);
         let any = match info.any_interface {
             AnyInterface::Nowhere => None,
             AnyInterface::HostInterfaces if is_workload && !self.filters_pods() => None,
             _ => self.interfaces.any.as_ref().and_then(|key| self.endpoints.get(key)),
         };
+
         let any = any.filter(|any| !(any.is_protected() && interface == LOOPBACK));
         let has_policy = |endpoint: &&Endpoint| endpoint.has_policy(stage);
         let found = match info.any_interface {

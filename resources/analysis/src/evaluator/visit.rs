@@ -1,4 +1,7 @@
-//! What one stage does with a packet at one endpoint.
+//! Decides what one stage does with a packet at one endpoint.
+//!
+//! [`Visit::decide`] has the order: the checks for workloads, connection tracking, what is always open (such as the failsafe ports), the
+//! tiers, and at last the profiles. Each step returns `None` to leave the packet to the next one.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -67,6 +70,7 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
                 undecided
             };
         }
+
         let protected = ProtectedHost::new(self.evaluator, self.endpoint, self.stage, self.packet);
         let early = self
             .workload_checks()
@@ -74,17 +78,20 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
             .or_else(|| self.connection())
             .or_else(|| self.always_open())
             .or_else(|| protected.as_ref()?.needed_connection());
+
         if let Some(decision) = early {
             return decision;
         }
         if let Some(unusable) = self.endpoint.closed.get(&self.stage) {
             return (Verdict::Deny, Reason::Unusable(unusable));
         }
+
         let decision = match self.tiers() {
             None if self.info.end == AtTheEnd::TiersAndProfiles => self.profiles(),
             decision => decision.unwrap_or(undecided),
         };
         let decision = protected.and_then(|host| host.instead_of(decision.1)).unwrap_or(decision);
+
         if self.is_limited && self.is_over_limit() {
             return (Verdict::Deny, Reason::OverLimit);
         }
@@ -113,7 +120,8 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
         (is_new && (is_vxlan || is_ip_in_ip)).then_some((Verdict::Deny, Reason::Tunnel))
     }
 
-    /// Untracked policy comes before connection tracking. All others apply only to the first packet of a connection.
+    /// The decision by the state of the connection. Untracked policy comes before connection tracking, and all other policy applies only to
+    /// the first packet of a connection.
     fn connection(&self) -> Option<StageDecision<'a>> {
         match self.packet.connection {
             _ if self.info.policies == PolicyClass::Untracked => None,
@@ -137,6 +145,7 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
         if self.info.failsafes == Failsafes::None {
             return None;
         }
+
         let always_open = &self.evaluator.host.always_open;
         let Seen { protocol, source, destination, .. } = self.seen;
         let reason = if always_open.neighbour_discovery && self.packet.is_icmp_v6(NEIGHBOUR_DISCOVERY) {
@@ -157,13 +166,14 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
         Some((Verdict::Allow, reason))
     }
 
+    /// Whether `port-forward any` gives the packet's destination to another machine, so that the always open ports do not apply.
     fn is_for_whole_address(&self) -> bool {
         self.info.is_ingress()
             && self.info.failsafes == Failsafes::Ports
             && self.evaluator.is_for_whole_address(self.packet, self.seen.destination)
     }
 
-    /// The first matching rule with a limit applies to the failsafe ports of this host, wherever it stands.
+    /// Denies a client that exceeds a rate limit at a failsafe port. The first matching rule with a limit applies there, wherever it stands.
     fn failsafe_limit(&mut self) -> Option<StageDecision<'a>> {
         let applies = matches!(self.stage, Stage::Input | Stage::Published)
             && !self.endpoint.closed.contains_key(&self.stage);
@@ -175,12 +185,13 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
                     .find(|(_, rule)| rule.mismatch(&self.seen).is_none())
                     .map(|(index, rule)| (&rules.key, index, rule))
             })?;
+
         let result = RuleResult { index, action: rule.action, options: rule.options, mismatch: None };
         self.record(RuleStep { tier: None, policy, rule: Some(result) });
         self.is_over_limit().then_some((Verdict::Deny, Reason::OverLimit))
     }
 
-    /// The kernel counts a connection when it sees its first packet. One that arrives at `lo` has left there before.
+    /// Whether a limit drops the packet. The kernel counts a connection at its first packet, and one that arrives at `lo` was counted when it left.
     fn is_over_limit(&self) -> bool {
         let has_left = self.packet.path == Path::Loopback && self.info.is_ingress();
         self.evaluator.exceeds_limits && self.packet.connection == ConnectionState::New && !has_left

@@ -34,7 +34,8 @@ pub struct KubernetesAdvice {
 }
 
 impl KubernetesAdvice {
-    /// `None` unless the change takes something from a node or from its pods. A host without an inventory counts with its last report.
+    /// The advice for a change. `None` unless the change takes something from a node or from its pods. A host without an inventory counts
+    /// with its last report.
     pub fn new(
         before: &PreparedPolicy,
         after: &PreparedPolicy,
@@ -47,6 +48,7 @@ impl KubernetesAdvice {
             return None;
         }
 
+        // A rule is advised only if some of its samples lack a rule, and all of them pass with it.
         let mut messages = Vec::new();
         let mut advised = after.with_changes(BTreeMap::new());
         for (need, what, rule) in rules(&nodes) {
@@ -83,7 +85,7 @@ impl KubernetesAdvice {
     }
 }
 
-/// Each rule with the needs that it meets, and with their words.
+/// The rules to advise. Each has the kinds of connections that it admits, and the words that follow "To keep".
 fn rules(nodes: &Nodes<'_>) -> Vec<(&'static [Need], &'static str, RuleSpec)> {
     let hosts = nodes.as_peers();
     let networks = nodes.pod_networks();
@@ -133,6 +135,7 @@ fn rules(nodes: &Nodes<'_>) -> Vec<(&'static [Need], &'static str, RuleSpec)> {
     rules
 }
 
+/// The advice to close forwarding on the nodes where it is still open.
 fn close_forwarding(nodes: &Nodes<'_>, state: &PreparedPolicy) -> Option<Message> {
     let open = Vec::from_iter(nodes.names().filter(|host| !state.evaluator(host).closes_forwarding()));
     if open.is_empty() {

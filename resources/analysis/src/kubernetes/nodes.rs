@@ -12,10 +12,10 @@ use ipnet::IpNet;
 use crate::access::Inventory;
 use crate::tracer::PreparedPolicy;
 
-/// The ports of every cluster. MetalLB may be installed later, and its nodes then fail to agree without any error.
+/// The names of the ports that every cluster gets. MetalLB may be installed later, and its nodes would then fail to agree without any error.
 const USUAL_PORTS: [&str; 2] = ["kubeadm", "metallb"];
 
-/// Those that pods need.
+/// The ports of a node that pods need: the API and the kubelet.
 const PORTS_FOR_PODS: &str = "6443/tcp,10250/tcp";
 const API_AND_KUBELET: [u16; 2] = [6443, KUBELET_PORT];
 
@@ -36,7 +36,7 @@ const IPVS_INTERFACE: &str = "kube-ipvs0";
 /// The interface of the DNS cache on each node.
 const DNS_CACHE_INTERFACE: &str = "nodelocaldns";
 
-/// At least one node.
+/// The protected hosts that are nodes of Kubernetes. There is at least one.
 pub(super) struct Nodes<'a> {
     state: &'a PreparedPolicy,
     inventories: &'a BTreeMap<String, Inventory>,

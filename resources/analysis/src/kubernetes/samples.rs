@@ -1,4 +1,5 @@
-//! Some connections that each Kubernetes cluster needs. They stand for all others of their kind.
+//! Sample packets of the connections that each Kubernetes cluster needs, such as one from a pod to the kubelet. Each stands for all others of
+//! its kind. Their verdicts show whether a change breaks the cluster, and whether the advised rules mend it.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

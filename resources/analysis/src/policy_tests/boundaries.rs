@@ -1,5 +1,7 @@
-//! Divides the addresses into classes that policy treats alike: two addresses are in one class if each rule and each network set
-//! has both or none of them.
+//! Chooses the addresses that a PolicyTest tries for a network such as `0.0.0.0/0`, which has too many to try each.
+//!
+//! It divides the addresses into classes that policy treats alike: two addresses are in one class if each rule and each network set has both
+//! or none of them. One address of each class is enough.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -29,9 +31,11 @@ impl Boundaries {
         of_hosts.extend(
             policies.iter().flat_map(|policy| policy.routed_networks()).map(|net| vec![net.to_string()]),
         );
+
         let objects = || states.iter().flat_map(|state| state.all()).map(|(_, object)| object);
         let lists: BTreeSet<&[String]> =
             objects().flat_map(lists).chain(of_hosts.iter().map(Vec::as_slice)).collect();
+
         let mut sets: Vec<_> = states.iter().flat_map(|state| network_sets(state)).cloned().collect();
         sets.sort_by_key(Arc::as_ptr);
         sets.dedup_by_key(|set| Arc::as_ptr(set));
@@ -84,6 +88,7 @@ fn nets_of_rule(rule: &Rule) -> impl Iterator<Item = &[String]> {
         http: _,
         metadata: _,
     } = rule;
+
     [source, destination].into_iter().flat_map(|end| {
         let EntityRule {
             nets,

@@ -1,4 +1,6 @@
-//! The connections of one case in one state of the cluster.
+//! Tries the connections of one case of a PolicyTest: each client with each server and each port, in one state of the cluster.
+//!
+//! [`Case::run`] tries all of them. [`Case::broken_since`] is for the check before a write, and tries only those that the change can concern.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -56,6 +58,7 @@ impl<'a> Case<'a> {
                 );
             }
         }
+
         Case {
             spec,
             policy,
@@ -84,9 +87,9 @@ impl<'a> Case<'a> {
         self.connections().flat_map(|connection| self.policy.doubts(&self.question(connection))).collect()
     }
 
-    /// What a change has broken, and whether this can refuse the change.
+    /// The failure that a change has caused, and whether it refuses the change or only warns.
     ///
-    /// It can if a connection had the expected verdict `before`, or if the case had no failure. So an old failure does not block a
+    /// It refuses if a connection had the expected verdict `before`, or if the case had no failure. So an old failure does not block a
     /// repair, and does not hide a new failure.
     pub(super) fn broken_since(
         &self,
@@ -104,6 +107,7 @@ impl<'a> Case<'a> {
                 return Some((self.failure(connection), OnFailure::Refuse));
             }
         }
+
         let new_problem = || self.problem().filter(|problem| before.problem().as_ref() != Some(problem));
         match new_failure.map(|connection| self.failure(connection)).or_else(new_problem) {
             None => self.opened_since(before).map(|connection| (self.failure(connection), OnFailure::Warn)),
@@ -148,6 +152,7 @@ impl<'a> Case<'a> {
             }
             changed
         };
+
         let changed = clients.into_iter().flat_map(of_client);
         changed.take_while(|_| (self.may_continue)()).filter(|connection| self.has(*connection))
     }
@@ -159,7 +164,7 @@ impl<'a> Case<'a> {
         (clients.len() * servers.len() - unchanged(&clients) * unchanged(&servers)) * self.messages.len()
     }
 
-    /// The clients and the servers. A new address counts as one that has moved.
+    /// What has changed at each client, and at each server. A new address counts as one that has moved.
     fn changes<'c>(&self, before: &Case<'_>, comparison: &Comparison<'c>) -> [Vec<Change<'c>>; 2] {
         // The comparison knows only the hosts of the ends.
         let has_routers = self.names_guests() || before.names_guests();
@@ -196,8 +201,8 @@ impl<'a> Case<'a> {
         possible.map(move |message| Connection { client, server, message: *message })
     }
 
-    /// Connections of a host to itself do not count, because they use no interface to the network. Neither do those with its
-    /// guests, unless the case names guests.
+    /// Whether a connection belongs to the case. Those of a host to itself do not, because they use no interface to the network. Neither do
+    /// those with its guests, unless the case names guests.
     fn has(&self, Connection { client, server, .. }: Connection) -> bool {
         !self.policy.is_internal(client, server)
             && (self.names_guests() || !self.policy.is_between_host_and_guest(client, server))
@@ -252,12 +257,14 @@ impl<'a> Case<'a> {
                 return Some(CaseOutcome::Empty(format!("{field}: {}", nothing_matches(spec))));
             }
         }
+
         if self.is_too_large() {
             let reason = format!(
                 "there are more than {CASE_CONNECTIONS_MAX} connections to try; choose fewer clients or servers"
             );
             return Some(CaseOutcome::Unknown(reason));
         }
+
         let reason = "no client has an address of the same IP version as a server on another host";
         self.connections()
             .next()
@@ -267,13 +274,15 @@ impl<'a> Case<'a> {
             .map(CaseOutcome::Empty)
     }
 
-    /// A case that denies `::/0` must not pass for an endpoint with only an IPv4 address: its interface can have IPv6, too.
+    /// Why one IP version of the case cannot be tried. A case that denies `::/0` must not pass for an endpoint with only an IPv4 address,
+    /// because its interface can have IPv6, too.
     fn untested_version(&self) -> Option<String> {
         if self.spec.expect == Verdict::Allow
             || (self.spec.from.nets.is_empty() && self.spec.to.nets.is_empty())
         {
             return None;
         }
+
         [(&self.clients, &self.servers), (&self.servers, &self.clients)].into_iter().find_map(|(nets, other)| {
             let mut versions = nets.addresses.iter().map(version);
             let (version, endpoint) = versions.find_map(|version| other.without_version.get_key_value(&version))?;
@@ -296,7 +305,7 @@ impl<'a> Case<'a> {
     }
 }
 
-/// A protocol without ports has the port 0.
+/// The ports of a case. A protocol without ports has the port 0.
 fn ports(spec: &PolicyTestCase) -> &[u16] {
     if spec.ports.is_empty() { &[0] } else { &spec.ports }
 }

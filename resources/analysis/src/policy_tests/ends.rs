@@ -1,4 +1,5 @@
-//! The addresses of the clients and servers of a case.
+//! Finds the addresses for the two *ends* of a case in a PolicyTest, its `from` and its `to`. An end names networks, one HostEndpoint, or a
+//! selector. The result also says which selected endpoints have no known address, so that the case cannot pass without testing them.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,11 +20,11 @@ pub(super) struct Ends<'a> {
     policy: &'a PreparedPolicy,
     endpoints: Vec<Endpoint<'a>>,
     pub(super) boundaries: &'a Boundaries,
-    /// Many cases have the same ends.
+    /// The cached results, because many cases have the same ends.
     known: RefCell<BTreeMap<(Side, Wanted<'a>), Rc<End>>>,
 }
 
-/// A host behind NAT can have another address as a client than as a server.
+/// Which end is meant. A host behind NAT can have another address as a client than as a server.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Side {
     Client,
@@ -38,6 +39,7 @@ enum Wanted<'a> {
     Selector(&'a str),
 }
 
+/// A HostEndpoint or a WorkloadEndpoint that an end can select.
 struct Endpoint<'a> {
     key: &'a ResourceKey,
     labels: AllLabels<'a>,
@@ -88,6 +90,7 @@ impl<'a> Ends<'a> {
             };
             Some(Endpoint { key, labels, nets, whole_host, protected_host })
         };
+
         Ends {
             policy,
             endpoints: objects.all().filter_map(endpoint).collect(),
@@ -141,6 +144,7 @@ impl<'a> Ends<'a> {
         }
     }
 
+    /// The addresses of the selected endpoints, and those of the endpoints that cannot be tested.
     fn of_endpoints(&self, side: Side, is_selected: impl Fn(&Endpoint<'a>) -> bool) -> End {
         let mut end = End::default();
         for endpoint in self.endpoints.iter().filter(|endpoint| is_selected(endpoint)) {

@@ -1,7 +1,7 @@
 //! Runs the cases of PolicyTests: do all connections of a case have the expected verdict?
 //!
 //! ```text
-//!   case ─► ends: addresses of clients and servers ─► each pair, each port ─► PreparedPolicy ─► Outcome
+//!   case ─► ends: addresses of clients and servers ─► each pair, each port ─► PreparedPolicy ─► CaseOutcome
 //! ```
 //!
 //! A network can have more addresses than can be tried, so `boundaries` chooses one of those that policy treats alike.
@@ -139,6 +139,7 @@ impl<'a> Check<'a> {
         if compared > COMPARED_MAX { Err(TooLarge::Change(compared)) } else { Ok(check) }
     }
 
+    /// The number of connections that the check would compare with the changed rules.
     fn compared(&self, may_continue: &dyn Fn() -> bool) -> usize {
         let comparison = Comparison::new(self.before, self.after);
         let states = [self.before, self.after].map(|state| (state, Ends::new(state, &self.boundaries)));
@@ -165,7 +166,9 @@ impl<'a> Check<'a> {
         let comparison = Comparison::new(before, after);
         let [ends_before, ends_after] = [before, after].map(|state| Ends::new(state, boundaries));
         let own_cases = || cases(after).take(positions.end).skip(positions.start);
-        // Each host is prepared only once. The threads begin at different hosts, so that they do not wait for each other.
+
+        // Fill the caches of the hosts first. Each host is prepared only once, so the threads begin at different hosts, and do not wait for
+        // each other.
         let ends = own_cases()
             .take_while(|_| may_continue())
             .flat_map(|(.., spec)| [(Side::Client, &spec.from), (Side::Server, &spec.to)]);
@@ -174,6 +177,7 @@ impl<'a> Check<'a> {
         for address in addresses.iter().skip(first).take_while(|_| may_continue()) {
             comparison.at(*address);
         }
+
         let mut reports = Vec::new();
         for (test, index, spec) in own_cases().take_while(|_| may_continue()) {
             let case = Case::new(spec, after, &ends_after, may_continue);

@@ -94,6 +94,7 @@ impl fmt::Display for CaseOutcome {
             CaseOutcome::Unknown(reason) | CaseOutcome::Empty(reason) => return formatter.write_str(reason),
             CaseOutcome::Failed(failure) => &**failure,
         };
+
         write!(formatter, "{from} -> {to}: expected {expected:?}, ")?;
         match answer.verdict {
             Some(verdict) => write!(formatter, "got {verdict:?}"),

@@ -1,4 +1,5 @@
-//! Says to which host, guest or interface an address belongs.
+//! The methods of [`PreparedPolicy`] that say to whom an address belongs: to a host, or to one of its *guests*, which are the containers and
+//! virtual machines behind its bridges. `topology` has the data.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -23,7 +24,7 @@ impl PreparedPolicy {
             .map(|site| site.node.as_str())
     }
 
-    /// The only host with this address. Many have the same one for their containers.
+    /// The host with this address, if there is exactly one. Many hosts have the same address for their containers.
     pub(crate) fn only_host_with(&self, address: IpAddr) -> Option<&str> {
         let mut hosts = self.hosts_with(address);
         let first = hosts.next()?;

@@ -1,4 +1,7 @@
-//! The answer to a question, in the form that the API and the command line show.
+//! The answer of a trace, in the form that the API and the command line show.
+//!
+//! An [`Answer`] has one [`Half`] for each endpoint on the way. The name comes from the usual two: the egress of the client, and the ingress
+//! of the server. A half lists the [`Step`]s that the endpoint has taken, such as the failsafe ports and each policy.
 //!
 //! `V` is the type of a verdict, `D` that of a direction, `S` that of a step, and `A` that of an action. A client uses types that
 //! also accept the values of a newer node.
@@ -237,14 +240,14 @@ fn if_known<'de, D: Deserializer<'de>, T: DeserializeOwned>(input: D) -> Result<
 
 /// What was considered in one stage, and what decided.
 pub(crate) fn steps(trace: &StageTrace<'_>, each_rule: bool) -> Vec<Step> {
-    let (info, last) = (trace.stage.info(), decision(trace));
+    let (info, last) = (trace.stage.info(), step_without_rule(trace));
     let passed_failsafes = !trace.steps.is_empty() || last.as_ref().is_some_and(|(is_policy, _)| *is_policy);
     let mut steps = Vec::new();
     if info.failsafes != Failsafes::None && passed_failsafes && trace.reason != Reason::Failsafe {
         steps.push(Step { check: Some(Check::Failsafe), ..Step::default() });
     }
     for rules in trace.steps.chunk_by(|one, next| (one.tier, one.policy) == (next.tier, next.policy)) {
-        steps.extend(policy(rules, info.direction(), each_rule));
+        steps.extend(policy_steps(rules, info.direction(), each_rule));
     }
     steps.extend(last.map(|(_, step)| step));
     steps.iter_mut().for_each(|step| step.stage = info.name.to_owned());
@@ -252,7 +255,7 @@ pub(crate) fn steps(trace: &StageTrace<'_>, each_rule: bool) -> Vec<Step> {
 }
 
 /// One step for a policy, and one for each matching rule with the action `Log`. With `each_rule`, one for each rule.
-fn policy(rules: &[evaluator::RuleStep<'_>], direction: PolicyType, each_rule: bool) -> Vec<Step> {
+fn policy_steps(rules: &[evaluator::RuleStep<'_>], direction: PolicyType, each_rule: bool) -> Vec<Step> {
     let Some(first) = rules.first() else { return Vec::new() };
     let step = Step {
         tier: first.tier.map(str::to_owned),
@@ -260,6 +263,7 @@ fn policy(rules: &[evaluator::RuleStep<'_>], direction: PolicyType, each_rule: b
         origin: Some(Origin { key: first.policy.clone(), rule: None }),
         ..Step::default()
     };
+
     let results = || rules.iter().filter_map(|step| step.rule);
     let matched = |result: RuleResult| Step {
         rule: Some(result.index + 1),
@@ -268,6 +272,7 @@ fn policy(rules: &[evaluator::RuleStep<'_>], direction: PolicyType, each_rule: b
         origin: Some(Origin { key: first.policy.clone(), rule: Some((direction, result.index)) }),
         ..step.clone()
     };
+
     if each_rule && first.rule.is_some() {
         let any = |result: RuleResult| match result.mismatch {
             Some(condition) => Step {
@@ -280,6 +285,7 @@ fn policy(rules: &[evaluator::RuleStep<'_>], direction: PolicyType, each_rule: b
         };
         return results().map(any).collect();
     }
+
     let mut steps: Vec<Step> = results().filter(|result| result.mismatch.is_none()).map(matched).collect();
     if steps.iter().all(|step| step.action == Some(Action::Log)) {
         let mut conditions: Vec<String> =
@@ -299,14 +305,15 @@ fn policy(rules: &[evaluator::RuleStep<'_>], direction: PolicyType, each_rule: b
     steps
 }
 
-/// The decision of a stage if no rule made it, and whether it came after the failsafe ports.
-fn decision(trace: &StageTrace<'_>) -> Option<(bool, Step)> {
+/// The last step of a stage in which no rule has decided. The flag says whether that step came after the failsafe ports.
+fn step_without_rule(trace: &StageTrace<'_>) -> Option<(bool, Step)> {
     let step = |action, check, message: &str| Step {
         action: Some(action),
         check: Some(check),
         message: message.to_owned(),
         ..Step::default()
     };
+
     let of_object = |key: ResourceKey, message: &str| Step {
         action: Some(Action::Deny),
         policy: Some((&key).into()),
@@ -314,6 +321,7 @@ fn decision(trace: &StageTrace<'_>) -> Option<(bool, Step)> {
         origin: Some(Origin { key, rule: None }),
         ..Step::default()
     };
+
     let (allow, deny) = (Action::Allow, Action::Deny);
     Some(match trace.reason {
         Reason::NoEndpoint | Reason::Undecided | Reason::Rule => return None,

@@ -1,4 +1,5 @@
-//! Corrects the cluster's ports of one host. Its record in the store can be outdated, because a voter without its peer port cannot write.
+//! Replaces the stored ports of the cluster with those on which one node really listens, so that its traces and tables are right. The record
+//! in the store can be outdated, because a voter that has lost its peer port cannot write.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,7 @@
-//! Compares the hosts of a cluster before and after a change of policy, and with each other.
+//! Two cheap comparisons that save evaluations.
+//!
+//! A [`Comparison`] finds what a change of policy has changed at the hosts with some address, so that PolicyTests try only the connections
+//! that can have another verdict. A [`HostOutline`] is equal for hosts with the same policy, so that a search visits only one of them.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -17,16 +20,17 @@ use crate::evaluator::{Difference, PolicyOutline};
 pub(crate) struct Comparison<'t> {
     before: &'t PreparedPolicy,
     after: &'t PreparedPolicy,
-    /// The difference at each host, from the first question about it on.
+    /// The difference at each host, which is calculated when it is first needed.
     hosts: BTreeMap<&'t str, OnceCell<Rc<Difference<'t>>>>,
-    /// Many cases ask about the same addresses.
+    /// The cached result for each address, because many cases ask about the same ones.
     addresses: RefCell<BTreeMap<IpAddr, AtAddress<'t>>>,
 }
 
 /// What has changed for the connections of one address.
 #[derive(Clone)]
 pub(crate) enum AtAddress<'t> {
-    /// The address belongs to another host or interface now, or its host can send the packet to any host and port.
+    /// Any connection can have another verdict. The address belongs to another host or interface now, or its host has DNAT, which can send
+    /// the packet to any host and port.
     Moved,
     /// The differences at the hosts that have the address.
     Hosts(Rc<[Rc<Difference<'t>>]>),
@@ -85,6 +89,7 @@ impl<'t> Comparison<'t> {
         self.hosts.keys().copied()
     }
 
+    /// What has changed for the connections of an address.
     pub(crate) fn at(&self, address: IpAddr) -> AtAddress<'t> {
         self.addresses.borrow_mut().entry(address).or_insert_with(|| self.compare_at(address)).clone()
     }
@@ -101,6 +106,7 @@ impl<'t> Comparison<'t> {
         if has_moved || !nodes().all(has_same_interfaces) || nodes().any(translates) {
             return AtAddress::Moved;
         }
+
         let difference = |node: &str| {
             let compare = || Difference::of_host(self.before.evaluator(node), self.after.evaluator(node));
             Some(self.hosts.get(node)?.get_or_init(|| Rc::new(compare())).clone())

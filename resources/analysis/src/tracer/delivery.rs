@@ -1,4 +1,5 @@
-//! Where the first packet of a connection ends. A verdict does not say that, because NAT can lead an allowed packet to another server.
+//! Finds the host at which the first packet of a connection ends. A verdict does not say that, because NAT can lead an allowed packet to
+//! another server. The checks for a lock-out need to know whether it reaches the SSH server.
 
 use std::net::IpAddr;
 
@@ -46,6 +47,7 @@ impl PreparedPolicy {
 }
 
 impl<'t> Delivery<'t> {
+    /// The delivery at the first host that denies the packet, or else at the last host of the route.
     fn of(mut route: Route<'t>) -> Option<Delivery<'t>> {
         if let Some(denying) = route.hops.iter().position(|hop| hop.evaluation.verdict() == Verdict::Deny) {
             route.hops.truncate(denying + 1);

@@ -1,4 +1,8 @@
-//! Finds the NAT rules on the way of a connection whose effect is not known, and replaces outlines by the rules that they stand for.
+//! Finds the *doubts* of a trace: the NAT rules of other programs that may translate the connection, but whose effect is not known.
+//!
+//! One cause is a rule that its host cannot read. The other is an *outline*: a host with very many DNAT rules, such as a node of Kubernetes,
+//! stores only a summary of them in the cluster. A trace then asks that host for the [`PortRules`] of its port, and puts them in the
+//! outline's place.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,7 +49,7 @@ pub struct PortRules {
 }
 
 impl PortRules {
-    /// Takes the complete description of a host.
+    /// Selects the rules for one port from the complete description of a host.
     pub fn new(network: &HostNetwork, port: u16) -> PortRules {
         let of_port =
             |rules: &[NatRule]| rules.iter().filter(|rule| rule.may_have_port(port)).cloned().collect();
@@ -105,7 +109,7 @@ impl PreparedPolicy {
 }
 
 impl<'t> Route<'t> {
-    /// A rule counts only if the packet gets there, and if it can change what a host decides.
+    /// The doubts on this route. A rule counts only if the packet gets there, and if it can change what a host decides.
     pub(super) fn doubts(&self) -> Vec<Doubt<'t>> {
         let mut doubts = Vec::new();
         for (position, hop) in self.hops.iter().enumerate() {

@@ -1,4 +1,7 @@
-//! Finds the addresses and hosts that the two ends of a question stand for, and the hosts between them.
+//! Finds the addresses and hosts that the two ends of a trace stand for, and the hosts between them.
+//!
+//! An end such as `web1` can have several addresses, so a question becomes a list of [`Pair`]s of a client and a server. For each pair,
+//! [`PreparedPolicy::routers`] guesses from the hosts' networks which host forwards the packet, unless `--via` names it.
 
 use std::net::IpAddr;
 
@@ -15,7 +18,7 @@ use super::PreparedPolicy;
 use super::question::{Peer, Question, QuestionError};
 use super::topology::{Site, prefer};
 
-/// An end of the connection: an address, and the place that has it if it is known.
+/// An end of the connection: an address, and the host or workload that has it if that is known.
 #[derive(Clone, Copy)]
 pub(super) struct End<'t> {
     pub(super) address: IpAddr,
@@ -56,6 +59,7 @@ impl PreparedPolicy {
             }
             pairs.extend(of_server);
         }
+
         prefer(&mut pairs, |Pair { from, to }| !self.is_also_at(*from, *to) && !self.is_also_at(*to, *from));
         Ok(pairs)
     }
@@ -80,6 +84,8 @@ impl PreparedPolicy {
             return Vec::from_iter(self.via(question));
         }
         let Pair { from, to } = pair;
+
+        // An end is unknown if no host has its address, and it is not on a link of the other end's host.
         let is_unknown = |end: End<'_>, other: End<'_>| {
             let network = other.node().and_then(|node| self.network(node));
             end.site.is_none() && !network.is_some_and(|network| is_neighbour(network, end.address))
@@ -141,11 +147,13 @@ impl PreparedPolicy {
         if !question.assumptions.uses_present_addresses {
             return self.topology.with_address(address).collect();
         }
+
         let mut sites: Vec<&Site> = self.topology.all_with_address(address).collect();
         if let Some(via) = question.via.as_deref() {
             sites.retain(|site| !site.is_internal || site.node == via);
             prefer(&mut sites, |site| site.node == via);
         }
+
         // The endpoints of several hosts can name a floating address.
         prefer(&mut sites, |site| {
             site.is_workload || self.network(&site.node).is_none_or(|network| network.is_own(address))
@@ -153,7 +161,7 @@ impl PreparedPolicy {
         sites
     }
 
-    /// The host that forwards the packet, if it exists.
+    /// The host that the question names with `--via`, if it exists.
     pub(super) fn via(&self, question: &Question) -> Option<&str> {
         let via = question.via.as_deref()?;
         self.topology.nodes().find(|node| *node == via)
@@ -176,6 +184,7 @@ impl PreparedPolicy {
                 sites.into_iter().map(End::from).collect()
             }
         };
+
         ends.retain(|end| question.message.fits(end.address));
         if ends.is_empty() {
             let reason =

@@ -1,4 +1,5 @@
-//! Gives the evaluator of each host its interfaces, from the endpoints or from the description of its network.
+//! Creates the [`Evaluator`] of a host from the prepared policy. The methods differ in where the host's interfaces come from: the caller, the
+//! endpoints, or the description of the host's network.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -11,7 +12,7 @@ use super::PreparedPolicy;
 use crate::evaluator::{Evaluator, Host, KernelForwarding, LinkLocalHosts};
 
 impl PreparedPolicy {
-    /// The policy for a host whose interfaces the caller knows.
+    /// The evaluator for a host whose interfaces the caller knows.
     pub fn evaluator_for(&self, host: Host) -> Evaluator {
         let find = || Arc::new(LinkLocalHosts::new(self.objects(), Arc::clone(&self.topology.reported)));
 
@@ -19,7 +20,7 @@ impl PreparedPolicy {
             .with_link_local(Arc::clone(self.link_local_hosts.get_or_init(find)))
     }
 
-    /// The policy of a host, with the interfaces that the cluster knows.
+    /// The evaluator of a host, with the interfaces that the cluster knows.
     pub(crate) fn evaluator_of(&self, node: &str) -> Evaluator {
         self.evaluator_for(self.topology.host(node))
     }
@@ -34,16 +35,16 @@ impl PreparedPolicy {
         self.evaluator_for(Host { interfaces, protected, ..self.topology.host(node) })
     }
 
-    /// The policy of a host with this network.
+    /// The evaluator of a host with this network.
     pub fn evaluator_in(&self, node: &str, network: &HostNetwork) -> Evaluator {
         self.evaluator_for(self.host_in(node, network))
     }
 
-    /// The policy of a known host as a trace sees it. It is prepared once.
+    /// The evaluator of a known host as a trace sees it. It is prepared once.
     pub(crate) fn evaluator(&self, node: &str) -> &Evaluator {
         // `Topology` knows each node that a route can have.
-        let prepared = self.evaluators.get(node).expect("the node is known");
-        prepared.get_or_init(|| self.new_evaluator(node))
+        let cached = self.evaluators.get(node).expect("the node is known");
+        cached.get_or_init(|| self.new_evaluator(node))
     }
 
     pub(super) fn new_evaluator(&self, node: &str) -> Evaluator {
@@ -53,7 +54,8 @@ impl PreparedPolicy {
         }
     }
 
-    /// A trace can also ask about the interfaces and addresses that only an endpoint names, such as a floating address.
+    /// The host with its network, and with the interfaces and addresses that only an endpoint names, such as a floating address. A trace can
+    /// ask about these too.
     fn host_with_expected_addresses(&self, node: &str, network: &HostNetwork) -> Host {
         let mut host = self.host_in(node, network);
         for (name, mut addresses) in self.topology.host(node).interfaces {

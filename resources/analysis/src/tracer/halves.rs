@@ -1,4 +1,5 @@
-//! Divides the evaluations on a route into the parts of an answer, one for each endpoint.
+//! Turns the evaluations on a route into the *halves* of a trace's answer. A [`Half`] says what one endpoint does with the packet. A
+//! connection between two protected hosts has two: the egress of the client, and the ingress of the server.
 
 use appliance_planner::as_command;
 use appliance_resources::packet::Path;
@@ -12,7 +13,7 @@ use super::route::{Hop, Route};
 use crate::evaluator::{Evaluation, StageTrace};
 use crate::words;
 
-/// What each endpoint on the route does with the packet, and with the answer if it is denied.
+/// What each endpoint on the route does with the packet, and with the reply if that is denied.
 pub(super) fn halves(policy: &PreparedPolicy, route: &Route<'_>, each_rule: bool) -> Vec<Half> {
     let mut halves = Vec::new();
     for hop in &route.hops {
@@ -25,6 +26,8 @@ pub(super) fn halves(policy: &PreparedPolicy, route: &Route<'_>, each_rule: bool
     halves
 }
 
+/// The halves for one packet at one host: one for each run of stages at the same endpoint and side. `reply` says whether the packet is the
+/// server's reply, and `each_rule` whether the question asks for all details.
 fn halves_of(
     policy: &PreparedPolicy,
     hop: &Hop<'_>,

@@ -1,4 +1,4 @@
-//! Answers whether a client can connect to a server, and which rule decides.
+//! The [`PreparedPolicy`] of a cluster, and the traces that it answers: can a client connect to a server, and which rule decides?
 //!
 //! ```text
 //!   objects, networks ──► Topology ─┐
@@ -6,8 +6,9 @@
 //!   Question ───────────────────────┘
 //! ```
 //!
-//! [`PreparedPolicy::new`] prepares the objects once for many questions. [`crate::evaluator`] decides what one host does with a packet;
-//! `route` finds the hosts and interfaces on the way of the packet, and `verdict` puts their verdicts together.
+//! [`PreparedPolicy::new`] prepares the objects once, and all other modules of this crate start from the result. Its methods are spread over
+//! the files of this folder. For a trace, `route` finds the hosts and interfaces on the way of the packet, [`crate::evaluator`] decides what
+//! each host does with it, and `verdict` puts their verdicts together.
 
 mod addresses;
 mod answer;
@@ -64,12 +65,14 @@ pub use self::{
 };
 use crate::evaluator::{Changes, ClusterPolicy, Evaluator, LinkLocalHosts, Objects};
 
-/// The policy of a whole cluster, prepared for many questions.
+/// The policy of a whole cluster with the networks of its hosts, prepared for many evaluations.
 #[derive(Default)]
 pub struct PreparedPolicy {
+    /// The objects, and the preparation that all hosts share.
     policy: ClusterPolicy,
+    /// Which host and which interface has each address.
     topology: Topology,
-    /// The policy of each host, from the first question about it on.
+    /// The evaluator of each host, which is created when it is first needed.
     evaluators: BTreeMap<String, OnceLock<Evaluator>>,
     link_local_hosts: OnceLock<Arc<LinkLocalHosts>>,
 }
@@ -91,8 +94,8 @@ impl PreparedPolicy {
         self.changed(&self.topology, changes)
     }
 
-    /// The same, if members or reported addresses have changed too. `changes` must have all HostEndpoints, because those of this
-    /// policy contain the old addresses.
+    /// The same, if members or reported addresses have changed too. `changes` must have all HostEndpoints, because the
+    /// prepared ones contain the old addresses.
     pub fn with_hosts(
         &self,
         reported: &ReportedAddresses,
@@ -114,13 +117,13 @@ impl PreparedPolicy {
 
     /// The same cluster, in which some hosts enforce objects of their own too.
     pub fn with_local_rules(&self, hosts: BTreeMap<String, Changes>) -> PreparedPolicy {
-        let mut policy = self.with_changes(Changes::new());
+        let mut prepared = self.with_changes(Changes::new());
         for (node, objects) in hosts {
-            if let Some(evaluator) = policy.evaluators.get_mut(&node) {
+            if let Some(evaluator) = prepared.evaluators.get_mut(&node) {
                 *evaluator = self.with_changes(objects).new_evaluator(&node).into();
             }
         }
-        policy
+        prepared
     }
 
     /// Whether the same rules and blocks are in force at this time.
@@ -286,7 +289,7 @@ impl PreparedPolicy {
         })
     }
 
-    /// The policy, with the addresses that the hosts report.
+    /// The objects, with the addresses that the hosts report.
     pub(crate) fn objects(&self) -> &Objects {
         &self.policy.objects
     }

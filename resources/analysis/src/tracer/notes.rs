@@ -1,4 +1,5 @@
-//! What the network of a host means for an answer.
+//! Writes the notes of a trace about one host on the way: at which interface the packet is assumed to arrive, where the host routes it, and
+//! how NAT changes it. For example: "gw forwards this port to 10.0.0.5:80".
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -38,6 +39,7 @@ pub(super) fn add_way_notes(
             format!("assumed: the packet arrives at {node} on {arriving}; for {other}, use --interface"),
         );
     }
+
     if let Path::Through { from, to } = &packet.path {
         if evaluator.bypasses_rules(packet) {
             answer.note(NoteKind::Other, format!("the packet stays within the bridge {from} of {node}"));
@@ -57,7 +59,8 @@ pub(super) fn add_way_notes(
     }
 }
 
-/// Names the new source. Scripts get the masquerading of another program only if a later host decides about that source.
+/// Names the source that masquerading gives to the packet. Scripts get this note for another program's masquerading only if a later host
+/// decides about that source.
 pub(super) fn add_source_note(answer: &mut Answer, hop: &Hop<'_>, has_next_host: bool) {
     let Some((table, source)) = hop.new_source.found else { return };
     let node = hop.node;
@@ -72,7 +75,7 @@ pub(super) fn add_source_note(answer: &mut Answer, hop: &Hop<'_>, has_next_host:
     }
 }
 
-/// Says so if a host accepts a DHCP request to a group, but denies the reply. Connection tracking does not relate the two.
+/// The note for a host that accepts a broadcast or multicast DHCP request, but denies the reply. Connection tracking does not relate the two.
 pub(super) fn dhcp_note(hop: &Hop<'_>, network: &HostNetwork, evaluator: &Evaluator) -> Option<String> {
     let request = &hop.evaluation.request.packet;
     let Path::In { from: interface } = &request.path else { return None };

@@ -1,4 +1,5 @@
-//! Where the real packets of a question can be seen, and which addresses they have.
+//! Prepares a live trace, which watches real packets in the kernel. It finds the hosts that can see the packets of a question, and the
+//! addresses and ports that these packets have.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -24,6 +25,7 @@ impl PreparedPolicy {
         let message = question.message;
         let client_port = if message.source_port == CLIENT_PORT { 0 } else { message.source_port };
         let clients = self.ends("from", &question.from, question)?;
+
         let translated = question.translated_to.map(|to| (Peer::Address(to.ip()), to.port()));
         let mut places =
             LiveTraceScope { nodes: question.via.iter().cloned().collect(), ..LiveTraceScope::default() };
@@ -42,11 +44,13 @@ impl PreparedPolicy {
                 }
             }
         }
+
         if places.nodes.is_empty() {
             for pair in self.pairs(question)? {
                 places.nodes.extend(self.routers(question, pair).into_iter().map(str::to_owned));
             }
         }
+
         places.nodes.retain(|node| self.topology.is_member(node));
         let (field, reason) = match (places.pairs.is_empty(), places.nodes.is_empty()) {
             (true, _) => ("to", NO_COMMON_VERSION),

@@ -1,4 +1,4 @@
-//! A question about a connection, and the notation of its two ends: `10.0.0.5`, `host1:443/tcp`, `hep/host1-eth0/icmp:8`.
+//! The connection that a trace asks about, and the notation of its two ends: `10.0.0.5`, `host1:443/tcp`, `hep/host1-eth0/icmp:8`.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -128,7 +128,7 @@ impl Question {
         }
     }
 
-    /// The names of a packet at a host. A client that looks up the name of its server has learned that address.
+    /// The DNS names of a packet's addresses at a host. A client that looks up the name of its server has learned that address.
     pub(super) fn names_of(&self, node: &str, packet: &Packet) -> AddressNames {
         let (client, server) = (packet.source.ip(), packet.final_destination().ip());
         let mut names = AddressNames::default();
@@ -143,6 +143,7 @@ impl Question {
                 names.destination.clone_from(&known.destination);
             }
         }
+
         names.source.extend(self.from.name_of(client));
         if packet.path.begins_here() {
             names.destination.extend(self.to.name_of(server));
@@ -157,6 +158,7 @@ impl Question {
             let reason = "write one address or name; the protocol belongs to the other end";
             return Err(QuestionError::new("from", reason));
         }
+
         let server = parts(to).map_err(|reason| QuestionError::new("to", reason))?;
         let message = message(&server, client.port).map_err(|reason| QuestionError::new("to", reason))?;
         let assumptions = Assumptions {
@@ -180,17 +182,20 @@ impl Peer {
     }
 }
 
+/// Splits the text of one end into its peer, its port and its protocol.
 fn parts(text: &str) -> Result<Parts<'_>, String> {
     if text.contains('%') {
         return Err(format!(
             "{text:?} has a zone; write only the address, and name the interface separately"
         ));
     }
+
     let (named, rest): (fn(String) -> Peer, &str) = match text.split_once('/') {
         Some(("node", rest)) => (Peer::Node, rest),
         Some(("hep", rest)) => (Peer::Endpoint, rest),
         _ => (Peer::Name, text),
     };
+
     let (place, protocol) = match rest.split_once('/') {
         Some((place, protocol)) => (place, Some(protocol)),
         None => (rest, None),
@@ -198,6 +203,7 @@ fn parts(text: &str) -> Result<Parts<'_>, String> {
     if let Ok(address) = IpAddr::from_str(place) {
         return Ok(Parts { peer: Peer::Address(address), port: None, protocol });
     }
+
     let (name, port) = match place.rsplit_once(':') {
         Some((name, port)) => {
             let port = port.parse().ok().filter(|port| *port > 0);
@@ -205,6 +211,7 @@ fn parts(text: &str) -> Result<Parts<'_>, String> {
         }
         None => (place, None),
     };
+
     let in_brackets = name.strip_prefix('[').and_then(|name| name.strip_suffix(']'));
     let peer = match IpAddr::from_str(in_brackets.unwrap_or(name)) {
         Ok(address) => Peer::Address(address),
@@ -216,6 +223,7 @@ fn parts(text: &str) -> Result<Parts<'_>, String> {
     Ok(Parts { peer, port, protocol })
 }
 
+/// The protocol with its ports or its ICMP type, from the text of the server. A port without a protocol means TCP.
 fn message(server: &Parts<'_>, client_port: Option<u16>) -> Result<TransportMessage, message::Message> {
     let (name, icmp) = match server.protocol {
         Some(protocol) => {
@@ -227,6 +235,7 @@ fn message(server: &Parts<'_>, client_port: Option<u16>) -> Result<TransportMess
             return Err(problem.then("; ").then(EXAMPLES));
         }
     };
+
     let known = ProtocolName::ALL.iter().find(|known| known.as_str().eq_ignore_ascii_case(name));
     let protocol = known
         .map(|known| known.number())
@@ -238,12 +247,14 @@ fn message(server: &Parts<'_>, client_port: Option<u16>) -> Result<TransportMess
         (false, Some(_)) => return Err(format!("{name} has no ports; {EXAMPLES}").into()),
         _ => {}
     }
+
     let default = match protocol {
         1 => Some(ECHO_REQUEST),
         58 => Some(ECHO_REQUEST_V6),
         _ if icmp.is_some() => return Err(format!("only icmp and icmpv6 have a type; {EXAMPLES}").into()),
         _ => None,
     };
+
     let icmp = default.map(|default| icmp_message(icmp, default)).transpose()?;
     let source_port = if server.port.is_some() { client_port.unwrap_or(CLIENT_PORT) } else { 0 };
     Ok(TransportMessage { protocol, source_port, port: server.port.unwrap_or(0), icmp })

@@ -1,7 +1,10 @@
-//! Leads the first packet of a connection from host to host, and asks the policy of each.
+//! Leads the first packet of a connection from host to host, and evaluates it at each.
 //!
-//! The network of a host decides about the interfaces. If the host has not described it, or has no route, every possible interface
-//! gives a route of its own.
+//! A [`Route`] here is one possible way of the packet, with a [`Hop`] for each host. The [`Search`] is depth-first: `send` starts it, `host`
+//! tries each arriving interface, NAT target and path of one host, `pass` evaluates the packet there, and `network` finds the next host.
+//!
+//! The network of a host decides about the interfaces. If the host has not described it, or has no route, every possible interface gives a
+//! route of its own.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -18,7 +21,8 @@ use super::question::{Peer, Question};
 use super::topology::{Site, Topology};
 use crate::evaluator::{ConnectionEvaluation, Steps};
 
-/// Combinations of addresses, interfaces and targets of NAT for one question. Each costs an evaluation, and memory for its steps.
+/// Upper limit for the combinations of addresses, interfaces and targets of NAT in one question. Each costs an evaluation, and memory for its
+/// steps.
 const ROUTES_MAX: usize = 2_048;
 
 /// One way of the packet, through the hosts with policy.
@@ -90,6 +94,7 @@ impl<'t, 'q> Search<'t, 'q> {
             hops: Vec::new(),
             routes,
         };
+
         let routers = policy.routers(question, pair);
         if routers.is_empty() {
             return search.send(None);
@@ -97,6 +102,7 @@ impl<'t, 'q> Search<'t, 'q> {
         routers.into_iter().try_for_each(|router| search.send(Some(router)))
     }
 
+    /// Starts the packet at its client.
     fn send(&mut self, via: Option<&'t str>) -> Result<(), TooMany> {
         self.via = via;
         self.translator = self.policy.via(self.question).or(self.to.node()).or(self.from.node()).or(via);
@@ -110,12 +116,13 @@ impl<'t, 'q> Search<'t, 'q> {
         }
     }
 
-    /// The packet is on its way to the next host. Each host is on a route only once.
+    /// Leads the packet to the next host, or ends the route if there is none. Each host is on a route only once.
     fn network(&mut self, destination: SocketAddr) -> Result<(), TooMany> {
         let is_new = |node: &&str| self.hops.iter().all(|hop| hop.node != *node);
         if let Some(via) = self.via.filter(is_new) {
             return self.host(via, Entry::Network, destination);
         }
+
         let chosen = self.to.site.filter(|_| destination.ip() == self.to.address);
         let owners: Vec<&'t str> = match chosen {
             Some(site) => vec![&site.node],
@@ -124,6 +131,7 @@ impl<'t, 'q> Search<'t, 'q> {
                 sites.filter(|site| !site.is_internal).map(|site| site.node.as_str()).collect()
             }
         };
+
         let mut next: Vec<&str> = owners.iter().copied().filter(is_new).collect();
         if owners.is_empty() && destination.ip() != self.to.address {
             next.extend(self.host_of_target(destination.ip()).filter(is_new));
@@ -148,6 +156,7 @@ impl<'t, 'q> Search<'t, 'q> {
         hosts.next().is_none().then_some(node)
     }
 
+    /// Records the hops so far as one route.
     fn arrived(&mut self) -> Result<(), TooMany> {
         if self.routes.len() == ROUTES_MAX {
             return Err(TooMany);
@@ -157,6 +166,7 @@ impl<'t, 'q> Search<'t, 'q> {
         Ok(())
     }
 
+    /// Tries each way of the packet through one host.
     fn host(&mut self, node: &'t str, entry: Entry<'t>, destination: SocketAddr) -> Result<(), TooMany> {
         let asked = self.question.translated_to.filter(|_| self.translator == Some(node));
         let assumes_arrival =
@@ -262,6 +272,7 @@ impl<'t, 'q> Search<'t, 'q> {
         if let Some(name) = self.given(node, &self.question.interface) {
             return vec![name];
         }
+
         let own = self.own_site(node, destination);
         let has_no_route =
             self.question.assumptions.follows_links && can_be_on_any_link(self.source_at(node));
@@ -273,18 +284,21 @@ impl<'t, 'q> Search<'t, 'q> {
             Some(network) => network.arriving(self.source_at(node), destination),
             None => Vec::new(),
         };
+
         if routed.is_empty() {
             return candidates(&self.policy.topology, node, own);
         }
         routed.into_iter().map(str::to_owned).collect()
     }
 
+    /// The DNAT rules that a packet from this interface meets.
     fn translation(&self, node: &str, interface: &str, destination: SocketAddr) -> Translation<'t> {
         let topology = &self.policy.topology;
         let rules = topology.nat(node);
         if rules.is_empty() {
             return Translation::default();
         }
+
         // An address stands for an interface whose name is not known.
         let interface =
             Some(interface).filter(|name| *name != ANY_INTERFACE && name.parse::<IpAddr>().is_err());
@@ -294,6 +308,7 @@ impl<'t, 'q> Search<'t, 'q> {
         let Some(real) = interface.and_then(|name| topology.real_interfaces(node, name)) else {
             return at(interface);
         };
+
         // It is not known at which of them the packet arrives, so the one that publishes the port counts.
         let all = real.iter().map(|name| at(Some(name.as_str())));
         all.max_by_key(|translation| (translation.found.is_some(), translation.doubt.is_some()))
@@ -328,6 +343,7 @@ impl<'t, 'q> Search<'t, 'q> {
         if let Some(workload) = topology.site(node, last).filter(|site| site.is_workload) {
             return vec![path(workload.interface.as_deref())];
         }
+
         let given = self.given(node, &self.question.out_interface);
         let is_group = last.is_multicast()
             || (self.question.assumptions.follows_links && last == Ipv4Addr::BROADCAST)
@@ -335,6 +351,7 @@ impl<'t, 'q> Search<'t, 'q> {
         if self.is_own(node, last) || (is_group && arriving.is_some() && given.is_none()) {
             return vec![path(None)];
         }
+
         let sender = if arriving.is_none() { self.own_site(node, self.source_at(node)) } else { None };
         let network = self.routing(node, sender);
         let routed =
@@ -350,6 +367,7 @@ impl<'t, 'q> Search<'t, 'q> {
             _ if routed.is_empty() => candidates(topology, node, sender),
             _ => return routed.into_iter().map(|name| path(Some(name))).collect(),
         };
+
         // A router seldom sends a packet back through the same interface, so that is never a guess.
         let others = leaving.iter().filter(|name| arriving != Some(name) || *name == ANY_INTERFACE);
         others.map(|name| path(Some(name))).collect()
@@ -380,7 +398,7 @@ impl<'t, 'q> Search<'t, 'q> {
         self.policy.topology.site(node, address).filter(|site| !site.is_workload)
     }
 
-    /// The description of a host does not take an address from another one.
+    /// Whether a host has an address. One that only its own description has does not count if the cluster knows another host by it.
     fn is_own(&self, node: &str, address: IpAddr) -> bool {
         let is_described = self.policy.network(node).is_some_and(|network| network.is_own(address));
         self.own_site(node, address).is_some()

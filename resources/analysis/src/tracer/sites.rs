@@ -1,4 +1,8 @@
-//! What NAT between two members means for their connections.
+//! What a NAT router between two members means for their connections.
+//!
+//! A member in an office reaches the others through the office's router, so they see the public address of that *site*, and not the member's
+//! own. A rule must then name it with `site-of:HOST`. This file finds the address that a server sees, and the rules that name such a member
+//! in vain.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -54,10 +58,12 @@ impl PreparedPolicy {
         if hidden.is_empty() {
             return BTreeSet::new();
         }
+
         let mut texts: BTreeSet<&str> =
             rules.flat_map(|rule| [&*rule.source.selector, &*rule.destination.selector]).collect();
         texts.remove("");
         let selectors: Vec<Selector> = texts.iter().filter_map(|text| text.parse().ok()).collect();
+
         let is_used = |set: &&ObjectMeta| selectors.iter().any(|selector| selector.matches(&set.labels));
         let sets = self
             .objects()
@@ -66,6 +72,7 @@ impl PreparedPolicy {
             .filter(|set| set.labels.contains_key(SITES));
         let of_sites: Vec<Selector> =
             sets.filter(is_used).filter_map(|set| set.annotations.get(SITES_OF)?.parse().ok()).collect();
+
         let mut named = BTreeSet::new();
         for (host, labels) in self.endpoint_labels() {
             let selects = |selector: &Selector| selector.matches_with(&|key| labels.get(key).copied());
@@ -105,6 +112,7 @@ impl PreparedPolicy {
                 "assumed: {to} sees {source}, but {from} is behind NAT or a proxy; for its connections, ask with the address of its site"
             ));
         }
+
         if self.is_hidden(to, from) {
             notes.push(format!(
                 "{to} is behind NAT or a proxy, so {from} may reach it only by a port forward or a VPN"
@@ -123,6 +131,7 @@ impl PreparedPolicy {
                 .is_none_or(|network| network.routing.uplinks(family).contains(&leaving))
     }
 
+    /// Whether NAT or a proxy hides the addresses of `host` from the member `from`.
     fn is_hidden(&self, host: &str, from: &str) -> bool {
         let both = self.topology.visibility(host).zip(self.topology.visibility(from));
         host != from && both.is_some_and(|(own, other)| !own.is_known_to(other))

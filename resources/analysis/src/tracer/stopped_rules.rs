@@ -1,4 +1,8 @@
-//! The rules of a host whose forwarded connections run into the policy of another table. This is known before the first packet.
+//! Predicts which of our rules cannot work, because a forward chain of another table has the policy DROP.
+//!
+//! For example, Docker sets that policy, so the packets of `allow --forward` between two other interfaces are dropped although we allow them.
+//! This is known from the host's network, before the first packet. A *consent* is the exception that the node adds to Docker's chain for a
+//! rule with `--past-docker`.
 
 use std::collections::BTreeMap;
 
@@ -119,6 +123,7 @@ impl PreparedPolicy {
 }
 
 impl ForwardingRules<'_> {
+    /// A copy of the network that has the consents of these rules and of this NAT.
     fn consents_in(&self, network: &HostNetwork, nat: &[Nat]) -> HostNetwork {
         let forwarded = Vec::from_iter(self.forwarded.iter().map(|(_, rule)| *rule));
 
@@ -128,6 +133,7 @@ impl ForwardingRules<'_> {
     }
 }
 
+/// One problem for each IP version and foreign policy that stops the connections of one of our policies.
 fn problems(
     policy: &ResourceKey,
     drops: &ForeignDrops<'_>,

@@ -1,7 +1,7 @@
 //! Which host and which interface has an address, as far as the cluster knows.
 //!
 //! HostEndpoints name the addresses of their interfaces, or hosts report them. The description of a host's network adds
-//! the addresses that no selector finds.
+//! the addresses that no selector finds. A [`Site`] is one such address with its owner, and is unrelated to the sites of `site-of:`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -97,7 +97,7 @@ impl Topology {
         Topology::new(&self.reported, members)
     }
 
-    /// `None` if the node is no member, or has these ports already.
+    /// The same members, one of which has other ports for the cluster. `None` if the node is no member, or has these ports already.
     pub(super) fn with_cluster_ports(&self, node: &str, ports: &BTreeSet<u16>) -> Option<Topology> {
         self.members.get(node).filter(|member| member.always_open.inbound != *ports)?;
 
@@ -114,7 +114,7 @@ impl Topology {
         self.translating = self.members.values().filter_map(with_nat).collect();
     }
 
-    /// `None` if the host has no NAT of ours.
+    /// A network with the NAT that the policy gives to the host. `None` if there is no such NAT.
     pub(super) fn with_own_nat(
         &self,
         node: &str,
@@ -170,6 +170,7 @@ impl Topology {
         let (members, reported) = (&self.members, &self.reported);
         let mut topology =
             Topology { members: members.clone(), reported: reported.clone(), ..Topology::default() };
+
         let mut endpoints: Vec<&HostEndpoint> = Vec::new();
         for (_, object) in objects.of_kind(Kind::HostEndpoint).chain(objects.of_kind(Kind::WorkloadEndpoint))
         {
@@ -184,6 +185,7 @@ impl Topology {
                 _ => {}
             }
         }
+
         // Only the first entry for an address of a node counts, so those with a known interface come first.
         reported.iter().for_each(|(node, interface, address)| {
             topology.add(node, Some(interface), address, Known::AsEndpoint)
@@ -193,9 +195,11 @@ impl Topology {
             "" => 1,
             _ => 0,
         });
+
         for endpoint in &endpoints {
             topology.add_endpoint(endpoint);
         }
+
         for member in members.values() {
             topology.interfaces.entry(member.name.clone()).or_default();
             member
@@ -203,6 +207,7 @@ impl Topology {
                 .iter()
                 .for_each(|address| topology.add(&member.name, None, *address, Known::AsMember));
         }
+
         topology.add_described();
         topology.find_guests(&endpoints);
         topology
@@ -221,6 +226,7 @@ impl Topology {
                 }
             }
         }
+
         claims.retain(|(_, address)| !self.by_address.contains_key(address));
         for (node, address) in claims {
             self.add(node, None, address, Known::FromDescription);
@@ -283,6 +289,7 @@ impl Topology {
         if !name.is_empty() && name != ANY_INTERFACE {
             interfaces.insert(name.to_owned());
         }
+
         for address in endpoint.spec.expected_ips.iter().filter_map(|text| text.parse().ok()) {
             match name {
                 ANY_INTERFACE => self.add(node, None, address, Known::AsEndpoint),
@@ -298,6 +305,7 @@ impl Topology {
         if self.site(node, address).is_some() {
             return;
         }
+
         let interfaces = self.interfaces.entry(node.to_owned()).or_default();
         interfaces.extend(interface.filter(|_| !is_workload).map(str::to_owned));
         self.by_address.entry(address).or_default().push(self.sites.len());
@@ -387,6 +395,7 @@ impl Topology {
                 interfaces.entry(interface).or_default().push(site.address);
             }
         }
+
         interfaces.insert("lo".to_owned(), vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()]);
         let mut always_open = match self.members.get(node) {
             Some(member) => member.always_open.clone(),

@@ -1,4 +1,7 @@
-//! Finds all routes for a question, and combines their verdicts into one answer with its notes.
+//! Answers a trace. It finds all *routes* that the packet can take from host to host, and combines their verdicts.
+//!
+//! If the routes agree, the answer shows one of them, with notes about what it assumes. Otherwise it has no verdict, and lists the choices
+//! with which the user can ask more precisely.
 
 use std::collections::BTreeSet;
 
@@ -47,9 +50,11 @@ impl PreparedPolicy {
                 QuestionError::new("to", reason)
             })?;
         }
+
         if routes.is_empty() {
             return Err(QuestionError::new("to", NO_COMMON_VERSION));
         }
+
         self.check_names(question, &routes)?;
         Ok(routes)
     }
@@ -59,6 +64,7 @@ impl PreparedPolicy {
         if let (Some(via), None) = (&question.via, self.via(question)) {
             return Err(QuestionError::new("via", unknown_host(via)));
         }
+
         for (field, name, side) in [
             ("interface", &question.interface, InterfaceSide::Arriving),
             ("outInterface", &question.out_interface, InterfaceSide::Leaving),
@@ -155,9 +161,11 @@ impl PreparedPolicy {
                 answer.add_notes(dhcp_note(hop, network, self.evaluator(hop.node)));
             }
         }
+
         if question.assumptions.follows_links {
             answer.add_notes(self.vpn_note(route));
         }
+
         answer.remarks.extend(self.gateway_remark(question, route));
         if question.each_rule {
             answer.remarks.extend(self.client_remark(question, route));
@@ -205,11 +213,13 @@ impl PreparedPolicy {
                 && network.links().any(|(_, net)| net.contains(&route.from))
                 && changes_source(network, question.message, route.from, route.to)
         };
+
         let (gateway, _) = self.topology.trusted_networks().find(|(node, network)| {
             route.hops.iter().all(|hop| hop.node != *node)
                 && (is_by_others(network)
                     || (route.verdict() == Verdict::Deny && masquerades(network, route)))
         })?;
+
         let text = format!(
             "if {} connects through {gateway}, it is masqueraded, and the answer can differ; add --via {gateway}",
             route.from

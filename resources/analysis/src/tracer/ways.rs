@@ -17,7 +17,8 @@ pub struct PacketAt {
 }
 
 impl PreparedPolicy {
-    /// Each way that the connection can take, with the hosts behind one that denies it. Empty if the question has an error.
+    /// Each way that the connection can take. A way also includes the hosts after one that denies the packet. The result is empty if the
+    /// question has an error.
     pub fn ways(&self, question: &Question) -> Vec<Vec<PacketAt>> {
         let routes = self.routes(question, Steps::Omitted).unwrap_or_default();
         let at_host =

@@ -1,4 +1,7 @@
-//! The flows of the last hour, as hosts report them and as the API shows them. Hosts send ages in seconds, because their clocks differ.
+//! The flows of the last hour, as hosts report them and as the API shows them.
+//!
+//! A *flow* is the connections from one client to one port of a server, such as all from 10.0.0.7 to 10.0.0.1:443/tcp. Hosts send ages in
+//! seconds instead of times, because their clocks differ.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -340,7 +343,8 @@ impl Decision {
         }
     }
 
-    /// The same for its wording, without what only the policy knows.
+    /// The decision in the form that can be put into words. It lacks the command of the rule and whether the port is SSH, which only the
+    /// policy knows.
     pub fn cause(&self) -> VerdictCause<'_> {
         VerdictCause {
             is_allowed: self.verdict == Outcome::Allow,
@@ -408,8 +412,8 @@ impl Flow {
         }
     }
 
-    /// The place in a list: the denials of known clients first, and of those the ones that have worked before, and the new ones.
-    /// Scans and broadcasts come last.
+    /// The key by which a list is sorted. The denials of known clients come first, and among them those that have worked before, and then the
+    /// new ones. Scans and broadcasts come last.
     fn rank(&self, is_between_hosts: bool) -> impl Ord + use<> {
         let is_denied = self.decision.verdict != Outcome::Allow;
         let is_noise = self.decision.is(Check::ConnectionTracking)
@@ -424,6 +428,7 @@ impl Flow {
             is_denied && !is_between_hosts,
             self.answered_seconds_ago.is_none(),
         );
+
         (
             group,
             if is_denied { self.first_seconds_ago / 60 } else { 0 },
@@ -468,6 +473,7 @@ impl HostTraffic {
         ] {
             *sum = sum.saturating_add(value);
         }
+
         self.more_flows = self.more_flows.saturating_add(other.more_flows);
         self.broadcasts.flows = self.broadcasts.flows.saturating_add(other.broadcasts.flows);
         self.scans.addresses = self.scans.addresses.saturating_add(other.scans.addresses);
@@ -498,9 +504,12 @@ impl HostTraffic {
     pub fn finish(&mut self, limit: usize, is_between_hosts: &dyn Fn(&Flow) -> bool) {
         /// The totals, and the ports of scans.
         const LISTED_MAX: usize = 20;
+
         self.keep_first(limit, is_between_hosts);
         self.totals.sort_unstable_by_key(|total| Reverse(total.packets));
         self.totals.truncate(LISTED_MAX);
+
+        // Keep the ports with the most packets. `least` is the count of the last port that fits, and `room` limits the ports with that count.
         let mut counts: Vec<u64> = self.scans.ports.values().copied().collect();
         counts.sort_unstable();
         let (least, mut room) = (counts.iter().rev().nth(LISTED_MAX - 1).copied().unwrap_or(0), LISTED_MAX);

@@ -1,4 +1,8 @@
-//! The traffic that hosts have seen: its `flow`s, the `names` of their ends, the `advice` for denied ones, and the policy that they `suggest`.
+//! Explains the traffic that hosts have seen, for `flows`, `drops` and the suggested policies.
+//!
+//! A *flow* is the connections from one client to one port of a server. `flow` has the types of the API, and `names` adds the names of the
+//! two ends. `advice` finds the commands that admit a denied flow, and `stopped` the part of a trial that has broken one. `suggest` turns the
+//! flows of some days into rules, with the help of `peers` and `places`.
 
 mod advice;
 mod flow;

@@ -22,10 +22,10 @@ use crate::evaluator::AddressSet;
 use crate::tracer::{DecidedBy, Half, PreparedPolicy};
 use crate::words::{self, VerdictCause};
 
-/// The objects that have addresses.
+/// Looks up which host, workload or list has an address.
 pub struct Names<'a> {
     pub(super) policy: &'a PreparedPolicy,
-    /// The endpoints, and then the sets.
+    /// The objects that have addresses: the endpoints, and then the sets.
     pub(super) owners: Vec<(&'a AnyResource, &'a Arc<AddressSet>)>,
 }
 
@@ -217,6 +217,7 @@ impl<'a> Names<'a> {
         })
     }
 
+    /// The first workload or set with this address: among the blocks if `is_block`, and otherwise among the others.
     fn owner(&self, address: IpAddr, is_block: bool) -> Option<&'a AnyResource> {
         let mut others = self.owners.iter().filter(|(object, _)| {
             object.kind() != Kind::HostEndpoint && object.block().is_some() == is_block

@@ -1,7 +1,8 @@
-//! Adds the flows that cluster software needs, although no connection of them was answered.
+//! Adds the flows that clustered software needs to a suggested policy, although the hosts have not seen them answered.
 //!
-//! The peers of a database cluster all listen on one port, and whichever starts last dials the others. So one connection between two of
-//! them stands for all. The packets of VXLAN and BFD get no reply that connection tracking recognises.
+//! The servers of a database cluster all listen on one port, and whichever starts last dials the others. So one connection between two hosts
+//! with a common label stands for a *mesh*: the connections between all hosts with that label. And the packets of VXLAN and BFD get no reply
+//! that connection tracking recognises, so they count as answered.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -40,7 +41,7 @@ impl<'a> PeerGroups<'a> {
         PeerGroups { policy, groups }
     }
 
-    /// These hosts and then their possible peers, whose listeners [`PeerGroups::complete`] needs.
+    /// These hosts and up to `limit` of their possible peers, whose listeners [`PeerGroups::complete`] needs.
     pub fn with_peers(&self, hosts: &BTreeSet<String>, limit: usize) -> BTreeSet<String> {
         let related =
             self.groups.iter().filter(|group| hosts.iter().any(|host| group.contains(host.as_str())));

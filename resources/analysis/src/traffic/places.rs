@@ -1,4 +1,5 @@
-//! Names pods and containers by their interfaces or their network. A rule for the address of one would end with its replacement.
+//! Finds how a suggested rule names a pod or a container: by its interface or its network, such as `docker0`. A rule for its address would
+//! stop working when the container is replaced.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -83,8 +83,9 @@ impl StoppedWorking {
 }
 
 impl StopCause {
-    /// The cause for a first packet that passes only before a change. A change of nothing but address lists names its addresses for
-    /// the Deny rules with these lists.
+    /// The cause for a first packet that passes only before a change.
+    ///
+    /// With `changes_only_lists`, the change consists of address lists. An unchanged Deny rule that matches only through them then counts as added.
     pub fn of(
         packet: &Packet,
         before: PolicyState<'_>,
@@ -133,6 +134,7 @@ impl<'a> PolicyState<'a> {
         })
     }
 
+    /// Whether the policy at `place` has this rule in this state.
     fn has(self, place: &MatchingRule<'_>, rule: &Rule) -> bool {
         let policy = self.cluster.objects().get(place.policy);
         policy.is_some_and(|policy| policy.rules_for(place.direction).contains(rule))

@@ -1,7 +1,9 @@
-//! Finds few rules that admit the flows that were answered, and neither a scan nor a blocked client.
+//! Suggests a policy from the traffic that hosts have recorded: a few rules that admit the flows that were answered, but neither a scan nor a
+//! blocked client.
 //!
-//! The peers of each port are named by labels where most objects with a label were seen, and otherwise by their addresses. Servers
-//! that the host has found by DNS keep their names, and pods and containers are named by their place. Ports with the same peers share a rule.
+//! The peers of each port are named by a label if most objects with that label were seen, and otherwise by their addresses. Servers that the
+//! host has found by DNS keep their names. Pods and containers are named by their *place*, which is their interface or their network. Ports
+//! with the same peers share a rule.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -22,16 +24,17 @@ use super::places::Places;
 /// A client is a scanner if it has tried this many ports of a host without an answer.
 pub const SCAN_PORTS: usize = 10;
 
-/// A scanner tries all ports equally often. It really uses a port that it has used this many times more.
+/// A scanner tries all ports equally often. It really uses a port if the answered connections there exceed its usual number of attempts by
+/// this factor.
 const USE_FACTOR: u64 = 3;
 
 /// With more addresses from the internet, a port counts as public.
 pub const PUBLIC_PEERS_MAX: usize = 16;
 
-/// So many addresses in a /24 or /64 stand for all of it.
+/// With this many addresses in a private /24 or /64, a rule names the whole network.
 const NETWORK_PEERS_MIN: usize = 5;
 
-/// Networks and ports in one rule, alternatives in one selector, and notes of one kind.
+/// Upper limits for the networks and ports in one rule, the alternatives in one selector, and the notes of one kind.
 const ITEMS_MAX: usize = 200;
 const SELECTORS_MAX: usize = 8;
 const NOTES_MAX: usize = 10;
@@ -181,6 +184,8 @@ impl Suggestion {
         blocked.retain(|client| names.is_blocked(*client));
 
         let name = |address: &IpAddr| names.host(*address).map_or(address.to_string(), str::to_owned);
+
+        // Sort the flows by how a rule names their peer: by address (`needed`), by DNS name (`named`) or by place (`placed`).
         let (mut needed, mut named, mut unanswered) = (Vec::new(), Vec::new(), BTreeSet::new());
         let mut placed = Vec::new();
         for (host, observation) in hosts {
@@ -241,12 +246,17 @@ impl Suggestion {
         suggestion.egress = with_outgoing.then(|| {
             rules([by_address(names, &outgoing, &[]), by_name(&named), by_place(&to_places)].concat())
         });
-        let (mut public, is_open) = (Vec::new(), |peers: &EntityRule| {
+
+        // A rule that admits everybody needs a review.
+        let mut public = Vec::new();
+
+        let is_open = |peers: &EntityRule| {
             peers.selector.is_empty()
                 && peers.nets.is_empty()
                 && peers.domains.is_empty()
                 && peers.interfaces.is_empty()
-        });
+        };
+
         for (rules, way) in
             [(&suggestion.ingress[..], "from"), (suggestion.egress.as_deref().unwrap_or_default(), "to")]
         {
@@ -261,6 +271,7 @@ impl Suggestion {
                 public.push(format!("{} {way} everybody", words.collect::<Vec<_>>().join(" ")));
             }
         }
+
         suggestion.needs_review =
             !public.is_empty() || hosts.values().any(|observation| observation.incomplete);
         suggestion.note(
@@ -271,7 +282,7 @@ impl Suggestion {
         suggestion
     }
 
-    /// For a client that would drop the field `domains`, and so store a rule for all destinations.
+    /// Removes the rules with DNS names, for a client that would drop the field `domains`, and so store a rule for all destinations.
     pub fn omit_names(&mut self) {
         let Some(rules) = &mut self.egress else { return };
         let names = rules.iter().flat_map(|suggested| suggested.rule.destination.domains.iter().cloned());
@@ -281,6 +292,7 @@ impl Suggestion {
         self.note("this client is too old for rules by name; upgrade it, or there is no rule for", names);
     }
 
+    /// Adds a note with the command for each recent flow that the suggested rules cannot admit.
     fn note_uncovered(
         &mut self,
         names: &Names<'_>,
@@ -296,10 +308,12 @@ impl Suggestion {
                 commands.extend(remedy.commands().map(|one| one.command.clone()));
             }
         }
+
         self.needs_review |= !commands.is_empty();
         for command in commands.iter().take(NOTES_MAX) {
             self.add_note(Message::from("a flow of the last hour needs its own rule: ").ctl(command));
         }
+
         if commands.len() > NOTES_MAX {
             self.add_note(Message::from("for the other such flows: ").ctl("drops --since 1h -o wide"));
         }
@@ -369,6 +383,7 @@ fn by_name<'f>(flows: &'f [(&str, Observed)]) -> Vec<Group<'f>> {
     for (name, flow) in flows {
         by_port.entry((flow.protocol, flow.port)).or_default().entry(name).or_default().push(flow);
     }
+
     let mut groups = Vec::new();
     for ((protocol, port), names) in by_port {
         for names in Vec::from_iter(names).chunks(ITEMS_MAX) {
@@ -411,6 +426,7 @@ fn rules(groups: Vec<Group<'_>>) -> Vec<SuggestedRule> {
         let r#type = [ICMP, ICMP_V6].contains(&protocol).then_some(port);
         by_peers.entry((peers, protocol, r#type)).or_default().push((port, flows));
     }
+
     let mut rules = Vec::new();
     for ((peers, protocol, r#type), ports) in &by_peers {
         for ports in ports.chunks(ITEMS_MAX) {
@@ -442,6 +458,7 @@ fn rules(groups: Vec<Group<'_>>) -> Vec<SuggestedRule> {
             });
         }
     }
+
     rules.sort_by_key(|rule| std::cmp::Reverse(rule.connections));
     rules
 }
@@ -463,6 +480,7 @@ fn group<'f>(
     {
         return vec![(Peers::default(), flows)];
     }
+
     let mut take =
         |has: &dyn Fn(IpAddr) -> bool| flows.extract_if(.., |flow| flow.peer.is_some_and(has)).collect();
     let mut groups = Vec::new();
@@ -472,6 +490,7 @@ fn group<'f>(
         let peers = Peers { selector: terms.join(" || "), ..Peers::default() };
         groups.push((peers, take(&|peer| labels.iter().any(|(_, addresses)| addresses.contains(&peer)))));
     }
+
     let nets = networks(&left, &forbidden);
     for nets in nets
         .chunk_by(|one, next| one.addr().is_ipv4() == next.addr().is_ipv4())
@@ -519,6 +538,7 @@ fn labels(
             candidate.has_forbidden |= has_forbidden;
         }
     }
+
     candidates
         .retain(|_, candidate| candidate.seen_objects * 2 > candidate.objects && !candidate.has_forbidden);
     let mut chosen = Vec::new();

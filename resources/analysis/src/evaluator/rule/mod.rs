@@ -1,4 +1,8 @@
-//! The rules of policies and profiles, prepared for fast comparison with packets.
+//! The rules of policies and profiles, prepared for fast comparison with packets: networks are parsed, and selectors are resolved to addresses.
+//!
+//! [`Rule::mismatch`] decides whether a rule matches a packet. `comparison` compares two rules with each other, and `regions` describes all
+//! packets of a rule for the searches. The methods list every field of a rule, so that the compiler reports each of them when a field is
+//! added.
 
 mod comparison;
 mod regions;
@@ -56,6 +60,7 @@ impl<'p> Seen<'p> {
             }
             HookPoint::Output | HookPoint::Postrouting => (None, to),
         };
+
         Seen {
             protocol: packet.protocol,
             icmp: packet.icmp,
@@ -133,7 +138,9 @@ impl Rule {
             http: _,
             metadata: _,
         } = rule;
+
         let options = rule.options();
+
         // A clock that is not set must not keep a port open.
         let is_over =
             |(now, end): (Time, Time)| now >= end || (*action != Action::Deny && now < EARLIEST.into());
@@ -200,7 +207,7 @@ impl Rule {
         [&self.source.interfaces, &self.destination.interfaces]
     }
 
-    /// The first condition that is not true on any path.
+    /// Like [`Rule::mismatch`], but without the conditions for interfaces.
     pub(super) fn mismatch_of_headers(&self, packet: &Seen<'_>) -> Option<Condition> {
         let Rule {
             action: _,
@@ -216,6 +223,7 @@ impl Rule {
             destination,
             is_before_nat,
         } = self;
+
         if *is_expired {
             return Some(Condition::Expires);
         }
@@ -318,6 +326,7 @@ impl Entity {
             interfaces,
             domains,
         } = entity;
+
         let peers = peers(entity, policy.namespace.as_deref(), has_exception).map_err(|_| policy.clone())?;
         let Peers { selector, not_selector } = &peers;
         let owners = selector.clone().unwrap_or_else(Selector::all);
@@ -353,6 +362,7 @@ impl Entity {
             interfaces: _,
             domains,
         } = self;
+
         let address = peer.ip();
         let within = |set: &AddressUnion| set.contains(address);
         let has_port = |ports: &Ports| ports.contain(protocol, peer);
@@ -431,6 +441,7 @@ fn is_message(wanted: Icmp, packet: &Seen<'_>) -> bool {
     matches!(packet.protocol, ICMP | ICMP_V6) && packet.icmp.is_some_and(same)
 }
 
+/// The lowest and the highest port of a list. An empty list and a named port can match any.
 fn span(ports: &[Port]) -> (u16, u16) {
     let all = (0, u16::MAX);
     let spans = ports.iter().map(|port| if let Port::Range { min, max } = port { (*min, *max) } else { all });

@@ -45,6 +45,7 @@ impl Rule {
             destination: _,
             is_before_nat: _,
         } = self;
+
         let Some(outer) = self.outer_region(family) else { return Vec::new() };
 
         let mut regions = Vec::new();
@@ -54,6 +55,7 @@ impl Rule {
         if not_icmp.is_some() {
             regions.push(outer.clone().map(|area| with_message(area, *not_icmp)));
         }
+
         for (entity, address, port) in self.ends() {
             let Entity {
                 nets: _,
@@ -81,6 +83,7 @@ impl Rule {
                 }
             }
         }
+
         regions.push(outer);
         regions
     }

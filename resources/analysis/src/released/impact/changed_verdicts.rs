@@ -27,7 +27,7 @@ const COMPARISONS_MAX: usize = 200_000_000;
 /// Upper limit for the cells of one direction of an endpoint.
 const CELLS_MAX: usize = 10_000;
 
-/// The work for a range or a cell in addition to its comparisons.
+/// The work for a range or a cell in addition to its comparisons, counted in comparisons.
 const OVERHEAD: usize = 20;
 
 /// Connections that an endpoint treats differently after a change.
@@ -96,8 +96,9 @@ type Found = Vec<(Verdict, Area)>;
 struct Search<'a, 'b> {
     states: [&'a Evaluator; 2],
     path: Path,
-    /// The work for the evaluation of a cell.
+    /// The work for the evaluation of a cell, in comparisons.
     cell_cost: usize,
+    /// The number of cells that were evaluated so far.
     cells: usize,
     classes: &'a AddressClasses,
     budget: &'a mut Budget<'b>,
@@ -212,6 +213,7 @@ impl Search<'_, '_> {
                 values.entry(found).or_default().extend(ranges.iter());
             }
         }
+
         let restrict = |((verdict, area), ranges): ((Verdict, Area), Vec<Range>)| {
             let restricted = area.clone().with(dimension, ranges);
             (verdict, if restricted.ranges(dimension) == Some(&[limits]) { area } else { restricted })
@@ -241,6 +243,7 @@ impl Search<'_, '_> {
         divide(&Ranges::new(values.within(limits)), conditions, |(area, _)| area.ranges(dimension), spend)
     }
 
+    /// Evaluates one packet of a cell in both states, and returns the new verdict if it differs.
     fn evaluate(&mut self, cell: &Area) -> Found {
         self.cells += 1;
         self.budget.comparisons += self.cell_cost;
@@ -282,6 +285,7 @@ fn conditions(
         }
         _ => Ranges::all(),
     };
+
     let all = states.into_iter().flat_map(|host| {
         [host.built_in_regions(family), host.member_regions(), host.rule_regions(interface, family, &ports)]
     });

@@ -95,6 +95,7 @@ impl RuleImpact {
         may_continue: &dyn Fn() -> bool,
     ) -> Option<RuleImpact> {
         let (mut impact, mut budget) = (RuleImpact::default(), Budget::new(may_continue));
+
         // For each change: its endpoints, each with the IP version if the change has only one.
         let mut changes: BTreeMap<VerdictChange, BTreeMap<String, Option<u8>>> = BTreeMap::new();
         let mut add = |changed: &ChangedVerdict, packets: &Area, change: VerdictChange| {
@@ -112,10 +113,13 @@ impl RuleImpact {
             let known = changes.entry(change).or_default().entry(endpoint).or_insert(version);
             *known = known.filter(|_| *known == version);
         };
+
         for changed in in_cluster(before, after, &mut budget).take_while(|_| may_continue()) {
             let packets = changed.packets();
             add(&changed, &packets, VerdictChange::new(&changed, &packets));
         }
+
+        // A second search, with addresses in place of the DNS names, finds the changes for these names.
         if let Some(names) = StandIns::of(before, after) {
             let (before, after) = (names.replace_in(before), names.replace_in(after));
             for changed in in_cluster(&before, &after, &mut budget).take_while(|_| may_continue()) {
@@ -125,6 +129,8 @@ impl RuleImpact {
                 }
             }
         }
+
+        // The endpoints with the same change and the same IP versions share an entry.
         for (change, versions) in changes {
             for ip_version in versions.values().copied().collect::<BTreeSet<_>>() {
                 let endpoints = versions.iter().filter(|(_, version)| **version == ip_version);
@@ -233,10 +239,12 @@ impl VerdictChange {
         if names.is_empty() {
             return None;
         }
+
         if names.len() > RANGES_MAX {
             let omitted = names.drain(RANGES_MAX..).count();
             names.push(format!("{omitted} more"));
         }
+
         let change = VerdictChange::new(changed, area);
         Some(if is_incoming {
             VerdictChange { from: names, ..change }

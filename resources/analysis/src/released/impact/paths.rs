@@ -1,4 +1,7 @@
 //! The paths through a host that the search for changed verdicts must tell apart.
+//!
+//! Each interface has four general paths: packets arrive there for the host or to be forwarded, and leave there from the host or after
+//! forwarding. If a rule names a further interface, such as `wg0`, the path has a [`Variant`] for it, which can have other verdicts.
 
 use std::collections::BTreeSet;
 
@@ -49,6 +52,7 @@ impl<'a> Variant<'a> {
             }
             Vec::from_iter(std::iter::once(None).chain(names.into_iter().map(Some)))
         };
+
         let (arriving, leaving) = (choices(InterfaceSide::Arriving), choices(InterfaceSide::Leaving));
         arriving
             .into_iter()
@@ -56,10 +60,12 @@ impl<'a> Variant<'a> {
             .collect()
     }
 
+    /// The two variants that name one interface less.
     pub(super) fn more_general(self) -> [Variant<'a>; 2] {
         [Variant { from: None, ..self }, Variant { to: None, ..self }]
     }
 
+    /// The general path with the interfaces of this variant.
     pub(super) fn of(self, general: &Path) -> Path {
         let name = |named: Option<&str>, other: &String| named.unwrap_or(other).to_owned();
         match general {

@@ -61,6 +61,7 @@ impl StandIns {
         if !rule.has_domains() {
             return vec![rule.clone()];
         }
+
         let patterns = rule.source.domains.iter().chain(&rule.destination.domains);
         let positions: BTreeSet<usize> =
             patterns.flat_map(|pattern| self.matched_by(&domain::canonical(pattern))).collect();

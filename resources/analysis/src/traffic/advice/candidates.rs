@@ -1,4 +1,5 @@
-//! The commands that may remove a denial, the most readable one first. Only a test tells which of them does.
+//! Lists the commands that may remove a denial: an `allow` for just this connection, an `unblock`, or the removal of a `deny` or an exception
+//! from it. The most readable command comes first. The caller tests them, because only that tells which one works.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -30,7 +31,7 @@ pub(super) struct Candidate {
 }
 
 impl Candidate {
-    /// `None` for anything but an `allow`.
+    /// The same command with `--past-docker`. `None` for anything but an `allow`.
     pub(super) fn with_past_docker(&self) -> Option<Candidate> {
         Some(allow(RuleSpec { past_docker: Some(true), ..self.spec.allow.clone()? }))
     }
@@ -45,6 +46,7 @@ pub(super) enum YamlDenial {
     Overrule,
 }
 
+/// The commands to try against a denial, in their order.
 pub(super) fn against(denial: &Denial<'_>, state: &PreparedPolicy, yaml: YamlDenial) -> Vec<Candidate> {
     let allows = |stage: Stage| {
         if stage == Stage::Input && is_forwarded_for_others(state, denial.at) {
@@ -132,8 +134,8 @@ fn allow(rule: RuleSpec) -> Candidate {
     }
 }
 
-/// The rules for exactly this client, server and port. They name the address of a service that the client has dialled, so they also
-/// hold for its other pods.
+/// The `allow` rules for exactly this client, server and port, one for each way to name the peer. For a load balancer, they name the address
+/// that the client has dialled, so they also hold for the other pods of the service.
 fn missing_rules(
     state: &PreparedPolicy,
     PacketAt { host, packet }: &PacketAt,
@@ -192,7 +194,8 @@ struct Peer {
     on: Option<Vec<String>>,
 }
 
-/// How `allow` can name the other end for a host. The name of a host does not stand for each of its addresses.
+/// The ways in which `allow` can name the other end: by its host, by its DNS name, and by its address or interface. The last is always
+/// offered, because the name of a host does not stand for each of its addresses.
 fn peers(
     state: &PreparedPolicy,
     places: &Places<'_>,

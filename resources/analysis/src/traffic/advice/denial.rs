@@ -9,7 +9,7 @@ use appliance_resources::rule::verdict::Verdict;
 use crate::evaluator::{Reason, StageTrace, Steps};
 use crate::tracer::{PacketAt, PreparedPolicy};
 
-/// A command has an effect on a connection if its first denial differs afterwards.
+/// The first host that denies a connection, with the cause. A command has an effect on the connection if this value differs afterwards.
 #[derive(PartialEq)]
 pub(super) struct Denial<'p> {
     pub(super) at: &'p PacketAt,
@@ -29,7 +29,7 @@ pub(super) enum Obstacle {
 }
 
 impl<'p> Denial<'p> {
-    /// `None` if all packets pass. The state must know their hosts.
+    /// The denial of the first packet that does not pass, or `None` if all do. The state must know their hosts.
     pub(super) fn first(state: &PreparedPolicy, packets: &'p [PacketAt]) -> Option<Denial<'p>> {
         for at in packets {
             let connection = state.evaluator(&at.host).connection(&at.packet, Steps::OnlyMatches);
@@ -60,7 +60,8 @@ impl Obstacle {
     }
 }
 
-/// `unblock` fails for an address that a list or a wider network still blocks, so those must go first. A list has no prefix length.
+/// The block of the client that must be lifted first. `unblock` fails for an address that a list or a wider network still blocks, so a list
+/// comes first, and then the shortest prefix.
 fn widest_block(state: &PreparedPolicy, at: &PacketAt) -> Option<ResourceKey> {
     let prefix_length =
         |set: &&ResourceKey| state.object(set).and_then(single_net).map(|net| net.prefix_len());

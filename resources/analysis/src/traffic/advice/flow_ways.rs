@@ -1,4 +1,11 @@
-//! Finds the packets of a recorded flow, which has neither interfaces nor a translation.
+//! Reconstructs the packets of a denied flow, so that the advice for it can be tested.
+//!
+//! A host records only the addresses, the protocol and the port of a flow, but the evaluator also needs the interfaces and the NAT. So this
+//! file lists the *ways* that the flow can have taken, each a list of its first packet at one host after the other. It then chooses a way on
+//! which the host denies the packet for the recorded reason.
+//!
+//! A forwarded flow is recorded after DNAT. If a client dials port 8080 of the host, the record has port 80 of a container. The destinations
+//! that the client can have *dialled* are therefore tried first.
 
 use std::net::SocketAddr;
 
@@ -22,6 +29,8 @@ pub fn flow_way(state: &PreparedPolicy, flow: &Flow) -> Vec<PacketAt> {
 }
 
 /// The most probable way on which the host of a flow denies it, from that host on. The state must know the host.
+///
+/// Returns `None` if the host does not deny the flow, or if it is not certain which service the client has dialled.
 pub(super) fn denied_way(state: &PreparedPolicy, flow: &Flow) -> Option<Vec<PacketAt>> {
     let denial = |way: &Vec<PacketAt>| {
         let evaluation =
@@ -30,10 +39,11 @@ pub(super) fn denied_way(state: &PreparedPolicy, flow: &Flow) -> Option<Vec<Pack
     };
     let has_recorded_cause = |way: &&Vec<PacketAt>| denial(way).as_ref() == Some(&flow.decision);
 
+    // The ways through a published port that leads to the recorded server.
     let mut translated = Vec::new();
     if let Some(network) = state.network(&flow.host).filter(|_| flow.direction == Direction::Forwarded) {
         let ways_of = |key| routed_ways(state, flow, key).iter().find(has_recorded_cause).cloned();
-        let dialled = before_nat(network, flow.key);
+        let dialled = dialled_keys(network, flow.key);
         translated.extend(dialled.iter().copied().filter_map(ways_of));
 
         // A rule for the wrong service, or for all pods, would open more than this client has asked for.
@@ -42,13 +52,14 @@ pub(super) fn denied_way(state: &PreparedPolicy, flow: &Flow) -> Option<Vec<Pack
         }
     }
 
+    // The ways on which the client has dialled the recorded server itself.
     let mut direct = routed_ways(state, flow, flow.key);
     direct.push(vec![at_any_interface(flow)]);
     for at in direct.iter_mut().filter_map(|way| way.first_mut()) {
         at.packet.names.destination = flow.domain.iter().cloned().collect();
     }
 
-    // The policy can have changed since the flow was recorded.
+    // If no way has the recorded cause, the policy has changed since. The first direct way then counts, if it is still denied.
     let recorded = translated.iter().chain(&direct).find(has_recorded_cause);
     recorded.or(direct.first()).filter(|way| denial(way).is_some()).cloned()
 }
@@ -61,8 +72,8 @@ fn may_mean_balancer(network: &HostNetwork, flow: &Flow, dialled: &[Key]) -> boo
     has_balancer && !network.has_pod(flow.key.source)
 }
 
-/// The rules for forwarded packets record a flow after its translation. These are the published ports that lead to its server.
-fn before_nat(network: &HostNetwork, key: Key) -> Vec<Key> {
+/// What the client of a forwarded flow can have dialled: the published addresses and ports that DNAT translates to the recorded server.
+fn dialled_keys(network: &HostNetwork, key: Key) -> Vec<Key> {
     let Key { source, destination, protocol, port } = key;
     let arriving = network.arriving(source, destination);
 
@@ -88,6 +99,7 @@ fn before_nat(network: &HostNetwork, key: Key) -> Vec<Key> {
         (!network.own_nat.is_empty()).then(|| at_own_address(network, &arriving, key, port));
     let dialled = dialled.chain(of_whole_address.flatten());
 
+    // A service of Kubernetes can have several outer addresses, which the caller must tell apart. Otherwise the first one is enough.
     let count = if network.has_kubernetes_rules && !is_from_pod { SERVICE_PORTS_MAX } else { 1 };
 
     let mut keys = Vec::from_iter(dialled.take(count));
@@ -95,7 +107,8 @@ fn before_nat(network: &HostNetwork, key: Key) -> Vec<Key> {
     keys
 }
 
-/// The first address of the host at which this port leads to the server of a flow. A forward can be for only one of them.
+/// The flow as it was dialled at `port` of the host, with the first of the host's addresses at which DNAT leads to the recorded server. A
+/// forward can be for only one address. Those of the `arriving` interfaces are tried first.
 fn at_own_address(network: &HostNetwork, arriving: &[&str], key: Key, port: u16) -> Option<Key> {
     let mut links =
         Vec::from_iter(network.links().filter(|(_, net)| net.addr().is_ipv4() == key.source.is_ipv4()));
@@ -112,6 +125,7 @@ fn at_own_address(network: &HostNetwork, arriving: &[&str], key: Key, port: u16)
     links.into_iter().map(|(_, net)| Key { destination: net.addr(), port, ..key }).find(leads_to_server)
 }
 
+/// The ways that the routes give to a connection with this `key`. Each begins at the flow's host, and has the flow's direction there.
 pub(super) fn routed_ways(state: &PreparedPolicy, flow: &Flow, key: Key) -> Vec<Vec<PacketAt>> {
     let message = message(key);
     let Ok(mut question) = Question::new(&message.client(key.source), &message.server(key.destination))
@@ -137,6 +151,7 @@ pub(super) fn routed_ways(state: &PreparedPolicy, flow: &Flow, key: Key) -> Vec<
     ways.filter(|way| way.first().is_some_and(|at| has_direction(&at.packet, flow.direction))).collect()
 }
 
+/// Whether a host can record this packet as a flow in this direction. A translated packet can be incoming or forwarded.
 fn has_direction(packet: &Packet, direction: Direction) -> bool {
     match packet.path {
         Path::Out { .. } | Path::Loopback => direction == Direction::Outgoing,
@@ -160,6 +175,7 @@ fn at_any_interface(flow: &Flow) -> PacketAt {
     PacketAt { host: flow.host.clone(), packet: message.first_packet(path, flow.key.source, server) }
 }
 
+/// The protocol and the ports of the first packet of a flow. The record lacks the client's port, so a usual one takes its place.
 fn message(Key { protocol, port, .. }: Key) -> TransportMessage {
     match (protocol, u8::try_from(port)) {
         (ICMP | ICMP_V6, Ok(r#type)) => TransportMessage {

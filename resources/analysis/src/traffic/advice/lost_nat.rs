@@ -16,6 +16,7 @@ pub(super) struct LostNat<'a> {
 }
 
 impl<'a> LostNat<'a> {
+    /// The NatPolicy that has translated a flow `before` a change, if it is missing `after` it.
     pub(super) fn find(
         before: &'a PreparedPolicy,
         after: &PreparedPolicy,

@@ -1,7 +1,9 @@
 //! Finds the commands that admit a denied connection, and tests them before anybody sees them.
 //!
-//! The first `denial` on the way has some `candidates`. The planner turns each into changes (`planning`), and the packets are evaluated
-//! again. This repeats until all hosts allow the connection. If no candidate removes a denial, there is no advice at all.
+//! `denial` finds the first host that denies the connection, and `candidates` lists the commands that may change that. `planning` runs the
+//! planner for one of them, and the packets are evaluated again under the resulting policy. This repeats until all hosts allow the
+//! connection. If no candidate removes a denial, there is no advice at all.
+//!
 //! A recorded flow has no interfaces, so `flow_ways` finds its packets first.
 
 mod candidates;
@@ -43,6 +45,7 @@ const TESTS_MIN: usize = 32;
 /// Gives advice for the connections of one response. They share a limited number of tests, so the important ones must come first.
 pub struct Adviser<'a> {
     state: &'a PreparedPolicy,
+    /// The same policy if the observed hosts enforced their rules.
     after_observation: OnceCell<PreparedPolicy>,
     local_rules: BTreeMap<String, Changes>,
     tests_left: Cell<usize>,
@@ -135,6 +138,7 @@ impl<'a> Adviser<'a> {
         }
     }
 
+    /// The commands that let all of these packets pass, each at its host.
     fn for_packets(&self, state: &PreparedPolicy, packets: &[PacketAt], yaml: YamlDenial) -> Option<Remedy> {
         let mut commands = Vec::new();
         let mut changed = None;
@@ -188,7 +192,7 @@ impl<'a> Adviser<'a> {
         Some((candidate.remedy, after))
     }
 
-    /// Uses up one test.
+    /// The policy after a command. This uses up one test.
     fn plan(&self, state: &PreparedPolicy, spec: &CommandSpec) -> Option<PreparedPolicy> {
         if !self.may_test() {
             return None;

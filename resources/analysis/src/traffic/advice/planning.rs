@@ -1,4 +1,4 @@
-//! Runs the planner on a prepared policy, which need not be stored.
+//! Finds the policy that an advised command would produce, by running the real planner on a prepared policy. Nothing is stored.
 
 use appliance_planner::facts::Facts;
 use appliance_planner::plan::Operation;
