@@ -27,14 +27,14 @@ static LOOKUPS: Semaphore = Semaphore::const_new(8);
 
 /// The question. Only the node that it names answers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Request {
+pub struct NamesQuestion {
     pub node: String,
-    pub subject: Subject,
+    pub subject: NamesSubject,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Subject {
+pub enum NamesSubject {
     /// Which addresses do the resolvers of the host return for this name?
     Lookup(String),
     /// By which names do the rules of the host know these addresses? Each pair is a client and a server.
@@ -43,7 +43,7 @@ pub enum Subject {
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Reply {
+pub enum NamesReply {
     Addresses(Vec<IpAddr>),
     /// In the order of the pairs.
     Names(Vec<AddressNames>),
@@ -51,11 +51,11 @@ pub enum Reply {
     Problem(String),
 }
 
-impl Subject {
-    pub async fn answer(self, names: &Names) -> Reply {
+impl NamesSubject {
+    pub async fn answer(self, names: &Names) -> NamesReply {
         let name = match self {
-            Subject::Pairs(pairs) => {
-                return Reply::Names(
+            NamesSubject::Pairs(pairs) => {
+                return NamesReply::Names(
                     pairs
                         .into_iter()
                         .take(PAIRS_MAX)
@@ -63,12 +63,12 @@ impl Subject {
                         .collect(),
                 );
             }
-            Subject::Lookup(name) => name,
+            NamesSubject::Lookup(name) => name,
         };
 
         // For a name in a rule, the answer has the addresses that the rule uses, which are those of the last lookup.
         if let Some(addresses) = names.followed().remove(&name).filter(|addresses| !addresses.is_empty()) {
-            return Reply::Addresses(addresses.into_iter().collect());
+            return NamesReply::Addresses(addresses.into_iter().collect());
         }
 
         let lookup = async {
@@ -76,9 +76,9 @@ impl Subject {
             addresses_of(&name, names).await
         };
         match timeout(LOOKUP_TIMEOUT, lookup).await {
-            Ok(Ok(addresses)) => Reply::Addresses(addresses.into_iter().collect()),
-            Ok(Err(why)) => Reply::Problem(why),
-            Err(_) => Reply::Problem("its DNS servers do not respond".to_owned()),
+            Ok(Ok(addresses)) => NamesReply::Addresses(addresses.into_iter().collect()),
+            Ok(Err(why)) => NamesReply::Problem(why),
+            Err(_) => NamesReply::Problem("its DNS servers do not respond".to_owned()),
         }
     }
 }

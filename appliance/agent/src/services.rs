@@ -39,7 +39,7 @@ static RUNNING: Semaphore = Semaphore::const_new(2);
 /// The question. Only the nodes that it names answer.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Request {
+pub struct ServicesQuestion {
     pub nodes: BTreeSet<String>,
     /// Whether to search for the ports of the SSH server, and to add them to the answer.
     pub ssh: bool,
@@ -54,7 +54,7 @@ pub struct Request {
 /// The answer of one node.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct Reply {
+pub struct ServicesReply {
     pub services: Vec<Service>,
     pub problems: Vec<String>,
     pub open_interfaces: Vec<String>,
@@ -72,9 +72,13 @@ pub struct Reply {
     pub cluster_ports: Option<BTreeSet<u16>>,
 }
 
-impl Reply {
+impl ServicesReply {
     /// Builds the answer of this node. `None` if the node is busy with other such questions.
-    pub async fn new(local: LocalConnections, drops: DropProblems, request: Request) -> Option<Reply> {
+    pub async fn new(
+        local: LocalConnections,
+        drops: DropProblems,
+        request: ServicesQuestion,
+    ) -> Option<ServicesReply> {
         // A question directly after a write must not get the state before it.
         let enforcement = local.report.borrow().state;
         let is_behind = matches!(enforcement, EnforcementState::Enforcing | EnforcementState::WaitingForSync)
@@ -83,12 +87,17 @@ impl Reply {
         let permit = tokio::time::timeout(TIME_LIMIT, RUNNING.acquire()).await.ok()?.ok()?;
         let read = move || {
             let _permit = permit;
-            Reply::read(&local, &drops, &request, is_behind)
+            ServicesReply::read(&local, &drops, &request, is_behind)
         };
         spawn_blocking(read).await.ok()
     }
 
-    fn read(local: &LocalConnections, drops: &DropProblems, request: &Request, is_behind: bool) -> Reply {
+    fn read(
+        local: &LocalConnections,
+        drops: &DropProblems,
+        request: &ServicesQuestion,
+        is_behind: bool,
+    ) -> ServicesReply {
         let report = local.report.borrow().clone();
         let this_host =
             LocalHost { name: &local.node_name, report: &report, reader: local.registry.reader() };
@@ -102,7 +111,7 @@ impl Reply {
         let mut services = inventory.as_ref().map(Inventory::services).unwrap_or_default();
         services.retain(|service| service.port != 0);
 
-        Reply {
+        ServicesReply {
             services,
             problems,
             open_interfaces: report.uncovered.iter().map(|interface| interface.name.clone()).collect(),

@@ -23,7 +23,7 @@ use time::OffsetDateTime;
 
 use crate::questions::Question;
 use crate::questions::ask_nodes::AskNodes;
-use crate::services::{Reply, Request, TIME_LIMIT};
+use crate::services::{ServicesQuestion, ServicesReply, TIME_LIMIT};
 
 /// How long after a join the search is repeated.
 const PERIOD: Duration = Duration::from_secs(300);
@@ -91,13 +91,15 @@ impl Search {
     /// Asks the new hosts what listens on them. Those with a new TCP listener then search for SSH again. The others do not, because a
     /// search can connect to the services of the host.
     async fn repeat(&mut self) {
-        let mut changed =
-            self.ask(Request { nodes: self.hosts.keys().cloned().collect(), ..Request::default() }).await;
+        let mut changed = self
+            .ask(ServicesQuestion { nodes: self.hosts.keys().cloned().collect(), ..Default::default() })
+            .await;
         changed.retain(|name, reply| {
             self.hosts.get(name).is_some_and(|host| !listening(reply).is_subset(&host.searched))
         });
 
-        let request = Request { nodes: changed.into_keys().collect(), ssh: true, ..Request::default() };
+        let request =
+            ServicesQuestion { nodes: changed.into_keys().collect(), ssh: true, ..Default::default() };
         for (name, reply) in self.ask(request).await {
             if let Some(host) = self.hosts.get_mut(&name)
                 && let Err(error) = host.add_ports(&self.registry, &reply).await
@@ -107,7 +109,7 @@ impl Search {
         }
     }
 
-    async fn ask(&self, request: Request) -> BTreeMap<String, Reply> {
+    async fn ask(&self, request: ServicesQuestion) -> BTreeMap<String, ServicesReply> {
         if request.nodes.is_empty() {
             return BTreeMap::new();
         }
@@ -118,7 +120,7 @@ impl Search {
 }
 
 impl NewHost {
-    async fn add_ports(&mut self, registry: &Registry, reply: &Reply) -> Result<(), ApiError> {
+    async fn add_ports(&mut self, registry: &Registry, reply: &ServicesReply) -> Result<(), ApiError> {
         let listening = listening(reply);
 
         // A host without an SSH server reports a port too, so only a port with a listener counts.
@@ -137,6 +139,6 @@ impl NewHost {
     }
 }
 
-fn listening(reply: &Reply) -> BTreeSet<u16> {
+fn listening(reply: &ServicesReply) -> BTreeSet<u16> {
     reply.services.iter().filter(|service| service.protocol == TCP).map(|service| service.port).collect()
 }

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use appliance_agent::connections::local::LocalConnections;
 use appliance_agent::questions::Question;
 use appliance_agent::questions::ask_nodes::AskNodes;
-use appliance_agent::services::{Reply, Request, TIME_LIMIT};
+use appliance_agent::services::{ServicesQuestion, ServicesReply, TIME_LIMIT};
 
 use crate::api::Api;
 
 /// The answers by node. A restricted host can ask only itself.
-pub(crate) async fn ask(api: &Api, mut request: Request) -> BTreeMap<String, Reply> {
+pub(crate) async fn ask(api: &Api, mut request: ServicesQuestion) -> BTreeMap<String, ServicesReply> {
     let cluster = api.cluster();
     let local = LocalConnections {
         registry: api.registry.clone(),
@@ -21,7 +21,7 @@ pub(crate) async fn ask(api: &Api, mut request: Request) -> BTreeMap<String, Rep
     };
     let drops = api.options.traffic.drop_problems.clone();
     let own = request.nodes.take(&cluster.node_name);
-    let own = async { Some((own?, Reply::new(local, drops, request.clone()).await?)) };
+    let own = async { Some((own?, ServicesReply::new(local, drops, request.clone()).await?)) };
     let others = async {
         if request.nodes.is_empty() || cluster.restricted {
             return BTreeMap::new();

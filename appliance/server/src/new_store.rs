@@ -14,7 +14,8 @@ use appliance_agent::connections::messages::{Found, Operator, Purpose, Search};
 use appliance_agent::dns_names::Names;
 use appliance_agent::enforce::last_rules::LastRules;
 use appliance_agent::enforce::policy_copy::{Checks, Comparison, PolicyCopy};
-use appliance_agent::{own_network, services};
+use appliance_agent::own_network;
+use appliance_agent::services::{self, ServicesReply};
 use appliance_analysis::access::Unknown;
 use appliance_analysis::evaluator::{Changes, Host};
 use appliance_analysis::prepared_source::PreparedSource;
@@ -286,7 +287,7 @@ impl OwnHost {
         let mut answers = Answers::default();
         if let Some((states, _)) = pairs.iter().find(|(_, hosts)| hosts.contains(name)) {
             let inventory = Some(services::inventory_in(network, &self.dns)?);
-            answers.services.insert(name.to_owned(), services::Reply { inventory, ..Default::default() });
+            answers.services.insert(name.to_owned(), ServicesReply { inventory, ..Default::default() });
             answers.connections.insert(name.to_owned(), self.denied_connections(name, states, may_continue)?);
         }
 

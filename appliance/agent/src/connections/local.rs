@@ -24,7 +24,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::denied;
-use super::messages::{Found, Purpose, Reply, Search};
+use super::messages::{Found, Purpose, Search, SearchReply};
 use crate::keys::is_needed;
 
 /// Upper limit for the searches that run or wait.
@@ -44,7 +44,7 @@ pub struct LocalConnections {
 }
 
 impl LocalConnections {
-    /// Searches in the background, and calls `answer` with the encoded [`Reply`].
+    /// Searches in the background, and calls `answer` with the encoded [`SearchReply`].
     pub fn answer(&self, search: Search, answer: impl FnOnce(Vec<u8>) + Send + 'static) {
         if search.nodes.as_ref().is_some_and(|nodes| !nodes.contains(&self.node_name)) {
             return;
@@ -67,7 +67,7 @@ impl LocalConnections {
     }
 
     /// Waits for the policy that the search needs, and then searches.
-    pub async fn search(self, search: Search) -> Reply {
+    pub async fn search(self, search: Search) -> SearchReply {
         if self.report.borrow().state == EnforcementState::Disabled {
             return Ok(Found::default());
         }

@@ -49,7 +49,7 @@ pub struct Operator {
 }
 
 /// The answer of a node. The error says why it has none.
-pub type Reply = Result<Found, String>;
+pub type SearchReply = Result<Found, String>;
 
 /// The denied connections of a node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

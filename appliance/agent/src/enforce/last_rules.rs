@@ -43,7 +43,7 @@ pub struct LastRules {
 
 /// Asks some hosts how their last rules differ from their store.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Request {
+pub struct LastRulesQuestion {
     pub nodes: BTreeSet<String>,
     /// The revision of the member that asks.
     pub revision: u64,
@@ -67,7 +67,7 @@ impl LastRules {
     }
 }
 
-impl Request {
+impl LastRulesQuestion {
     /// Returns an `Option<Difference>` as JSON. It is `None` if the host cannot compare its rules, or if too much differs.
     pub(crate) async fn answer(self, files: GuardFiles, registry: Registry, node: String) -> Vec<u8> {
         let encode = |answer: Option<Difference>| serde_json::to_vec(&answer).unwrap_or_default();

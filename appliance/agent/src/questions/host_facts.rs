@@ -19,7 +19,7 @@ use tokio::time::timeout;
 
 use crate::listeners;
 use crate::services::TIME_LIMIT;
-use crate::traffic::{Reply, SECONDS_KEPT, Subject, Traffic};
+use crate::traffic::{SECONDS_KEPT, Traffic, TrafficReply, TrafficSubject};
 
 /// For how long the drop of another program counts, unless its rule is gone.
 const FOREIGN_DROP_SECONDS: u32 = 15 * 60;
@@ -96,7 +96,9 @@ async fn last_drops(traffic: &Traffic, client: IpAddr) -> Vec<Flow> {
         limit: FLOWS_MAX,
         ..Filter::default()
     };
-    let Reply::Flows(recorded) = traffic.answer(Subject::Flows(filter)).await else { return Vec::new() };
+    let TrafficReply::Flows(recorded) = traffic.answer(TrafficSubject::Flows(filter)).await else {
+        return Vec::new();
+    };
 
     // A drop no longer counts if the same flow has passed since. An open connection is seen again and again, so only the time of its
     // beginning shows that new connections pass.

@@ -14,14 +14,16 @@ use appliance_resources::packet::live_trace::TraceCommand;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
+use self::port_rules::PortRulesQuestion;
 use crate::connections::local::LocalConnections;
 use crate::connections::messages::{Purpose, Search};
+use crate::dns_names::NamesQuestion;
 use crate::enforce::guard_files::GuardFiles;
-use crate::enforce::last_rules;
+use crate::enforce::last_rules::LastRulesQuestion;
 use crate::live_trace::local::{LocalTracer, TraceRequest};
-use crate::traffic::{self, Traffic};
+use crate::services::{ServicesQuestion, ServicesReply};
+use crate::traffic::{Traffic, TrafficQuestion};
 use crate::trials::in_force;
-use crate::{dns_names, services};
 
 /// A question to every node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -36,15 +38,15 @@ pub enum Question {
     /// Does the node enforce the trial that this revision created? If not, the answer is the reason.
     Trial(u64),
     /// What listens on the host?
-    Services(services::Request),
+    Services(ServicesQuestion),
     /// What has the host recorded?
-    Traffic(traffic::Request),
+    Traffic(TrafficQuestion),
     /// What does the host know about DNS names?
-    Names(dns_names::Request),
+    Names(NamesQuestion),
     /// How do the rules that the host keeps differ from its store?
-    LastRules(last_rules::Request),
+    LastRules(LastRulesQuestion),
     /// Which DNAT rules of other programs does the host have for a port?
-    PortRules(port_rules::Request),
+    PortRules(PortRulesQuestion),
     /// What listens on some ports, and what has stopped some clients?
     HostFacts(Inquiry),
 }
@@ -93,7 +95,7 @@ pub async fn run(
                 answer(serde_json::to_vec(&why).unwrap_or_default());
             }
             Ok(Question::Services(request)) if request.nodes.contains(&connections.node_name) => {
-                let reply = services::Reply::new(connections.clone(), traffic.drop_problems.clone(), request);
+                let reply = ServicesReply::new(connections.clone(), traffic.drop_problems.clone(), request);
                 tokio::spawn(async move {
                     reply.await.map(|reply| answer(serde_json::to_vec(&reply).unwrap_or_default()))
                 });

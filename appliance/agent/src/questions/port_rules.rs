@@ -17,7 +17,7 @@ static RUNNING: Semaphore = Semaphore::const_new(2);
 
 /// The question. Only the nodes that it names answer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Request {
+pub struct PortRulesQuestion {
     pub nodes: BTreeSet<String>,
     pub port: u16,
 }

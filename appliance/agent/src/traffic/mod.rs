@@ -89,14 +89,14 @@ pub struct Settings {
 
 /// The question. Only the nodes that it names answer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Request {
+pub struct TrafficQuestion {
     pub nodes: BTreeSet<String>,
-    pub subject: Subject,
+    pub subject: TrafficSubject,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Subject {
+pub enum TrafficSubject {
     Flows(Filter),
     /// The flows that were seen within this number of seconds.
     Observation(u32),
@@ -133,7 +133,7 @@ pub enum PendingChange {
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Reply {
+pub enum TrafficReply {
     Flows(HostTraffic),
     Observation(Observation),
     Usage(Vec<RuleUse>),
@@ -224,19 +224,19 @@ impl Traffic {
     }
 
     /// Answers a question about the records, after the revision that it needs has arrived.
-    pub async fn answer(&self, subject: Subject) -> Reply {
-        if let Subject::Flows(Filter { verdicts, .. }) = &subject
+    pub async fn answer(&self, subject: TrafficSubject) -> TrafficReply {
+        if let TrafficSubject::Flows(Filter { verdicts, .. }) = &subject
             && (verdicts.is_empty() || verdicts.contains(&Outcome::Deny))
         {
             self.drop_queries.send_replace(());
         }
 
         let answer = async {
-            if let Subject::Usage { revision, .. } = subject {
+            if let TrafficSubject::Usage { revision, .. } = subject {
                 let local = self.recorder.lock().await.as_ref().map_err(String::clone)?.local().clone();
                 local.wait_reported(revision, TIME_LIMIT / 2).await?;
             }
-            if let Subject::Stopped { revision, .. } = subject {
+            if let TrafficSubject::Stopped { revision, .. } = subject {
                 let registry =
                     self.recorder.lock().await.as_ref().map_err(String::clone)?.local().registry.clone();
                 let fresh = registry.wait_until_fresh(Freshness::NotOlderThan(revision)).await;
@@ -246,7 +246,9 @@ impl Traffic {
         };
 
         let answer = timeout(TIME_LIMIT, answer).await;
-        answer.unwrap_or_else(|_| Err("is too busy to answer".to_owned())).unwrap_or_else(Reply::Problem)
+        answer
+            .unwrap_or_else(|_| Err("is too busy to answer".to_owned()))
+            .unwrap_or_else(TrafficReply::Problem)
     }
 
     /// Saves the records, and closes the sockets for the next start.

@@ -36,7 +36,8 @@ use super::stopped_working::TrialJudge;
 use super::trial_drops::TrialDrops;
 use super::worked::Worked;
 use super::{
-    DropProblems, PendingChange, PolicyPackets, Reply, Settings, Subject, connected_clients, sampler,
+    DropProblems, PendingChange, PolicyPackets, Settings, TrafficReply, TrafficSubject, connected_clients,
+    sampler,
 };
 use crate::connections::local::LocalConnections;
 use crate::listeners;
@@ -209,19 +210,19 @@ impl Recorder {
     }
 
     /// Reads from the kernel what the question needs, and answers it.
-    pub(super) fn answer(&mut self, subject: &Subject) -> Reply {
+    pub(super) fn answer(&mut self, subject: &TrafficSubject) -> TrafficReply {
         self.follow_trial();
 
         let only_denied = match subject {
-            Subject::Flows(filter) => {
+            TrafficSubject::Flows(filter) => {
                 !filter.verdicts.is_empty() && !filter.verdicts.contains(&Outcome::Allow)
             }
-            Subject::StoppedWorking { .. } => true,
+            TrafficSubject::StoppedWorking { .. } => true,
             _ => false,
         };
 
         // A command that waits for a trial asks each second, and needs no counters.
-        if !matches!(subject, Subject::StoppedWorking { .. }) {
+        if !matches!(subject, TrafficSubject::StoppedWorking { .. }) {
             self.read_counters();
         }
         let needs_connections = !only_denied
@@ -234,27 +235,31 @@ impl Recorder {
         self.read_samples();
         self.follow();
         if only_denied && let Err(problem) = &self.kernel.samples {
-            return Reply::Problem(problem.clone());
+            return TrafficReply::Problem(problem.clone());
         }
 
         let now = self.clock.now();
         match subject {
-            Subject::Flows(filter) => {
+            TrafficSubject::Flows(filter) => {
                 let known = self.scan_facts();
                 let mut traffic = self.records.select(now, filter, &known);
                 self.mark_allowed(now, &mut traffic.flows);
                 self.mark_direct_attempts(&mut traffic.flows);
-                Reply::Flows(traffic)
+                TrafficReply::Flows(traffic)
             }
-            Subject::Observation(seconds) => Reply::Observation(self.observation(now, *seconds)),
-            Subject::Usage { ids, .. } => Reply::Usage(self.records.archive.usage(now, ids.as_deref())),
-            Subject::StoppedWorking { created, limit, connected } => {
+            TrafficSubject::Observation(seconds) => {
+                TrafficReply::Observation(self.observation(now, *seconds))
+            }
+            TrafficSubject::Usage { ids, .. } => {
+                TrafficReply::Usage(self.records.archive.usage(now, ids.as_deref()))
+            }
+            TrafficSubject::StoppedWorking { created, limit, connected } => {
                 let stopped = self.stopped_working(now, *created, *limit, *connected);
-                stopped.map_or_else(Reply::Problem, Reply::StoppedWorking)
+                stopped.map_or_else(TrafficReply::Problem, TrafficReply::StoppedWorking)
             }
-            Subject::Stopped { change, limit, .. } => match self.stopped(now, change, *limit) {
-                Ok(traffic) => Reply::Flows(traffic),
-                Err(why) => Reply::Problem(format!("cannot read the change: {why}")),
+            TrafficSubject::Stopped { change, limit, .. } => match self.stopped(now, change, *limit) {
+                Ok(traffic) => TrafficReply::Flows(traffic),
+                Err(why) => TrafficReply::Problem(format!("cannot read the change: {why}")),
             },
         }
     }

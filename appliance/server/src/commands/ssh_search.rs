@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use appliance_agent::services;
+use appliance_agent::services::ServicesQuestion;
 use appliance_planner::protect::SshSearch;
 use appliance_registry::error::ApiError;
 use appliance_resources::Kind;
@@ -25,7 +25,7 @@ pub(crate) async fn ask(
     if transaction::authorise(call).is_err() {
         call.authorise(Verb::Update, &Scope { kind: Kind::FelixConfiguration, namespace: None, name: None })?;
     }
-    let request = services::Request { nodes: hosts.clone(), ssh, inventory: true, ..Default::default() };
+    let request = ServicesQuestion { nodes: hosts.clone(), ssh, inventory: true, ..Default::default() };
     let mut replies = host_services::ask(api, request).await;
     let mut searches = BTreeMap::new();
     for host in hosts {

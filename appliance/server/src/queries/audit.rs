@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use appliance_agent::traffic::{Reply, Subject};
+use appliance_agent::traffic::{TrafficReply, TrafficSubject};
 use appliance_analysis::exposure::{HostExposure, LastChange, RuleUsage};
 use appliance_dataplane::traffic::rule_id;
 use appliance_registry::error::ApiError;
@@ -20,8 +20,9 @@ pub(super) async fn add(api: &Api, host: &mut HostExposure, revision: u64) -> Re
     let mut usages = BTreeMap::new();
     if host.answered {
         let replies =
-            traffic::ask(api, [host.name.clone()].into(), Subject::Usage { ids: None, revision }).await;
-        if let Some(Reply::Usage(rules)) = replies.into_values().next() {
+            traffic::ask(api, [host.name.clone()].into(), TrafficSubject::Usage { ids: None, revision })
+                .await;
+        if let Some(TrafficReply::Usage(rules)) = replies.into_values().next() {
             for rule in rules {
                 usages
                     .insert(rule.id, RuleUsage { last_seconds_ago: rule.last, watched_seconds: rule.since });

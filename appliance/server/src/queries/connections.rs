@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use appliance_agent::connections::messages::{Found, Operator, Purpose, Reply, Search};
+use appliance_agent::connections::messages::{Found, Operator, Purpose, Search, SearchReply};
 use appliance_agent::questions::Question;
 use appliance_agent::questions::ask_nodes::{AskNodes, QUESTION_BYTES_MAX};
 use appliance_cluster::records::feature_level::{self, REPLICAS};
@@ -39,10 +39,10 @@ pub(super) async fn ask(
     } else if question.encode().len() > QUESTION_BYTES_MAX {
         Err(format!("was not asked, because the change has more than {QUESTION_BYTES_MAX} bytes"))
     } else {
-        Ok(AskNodes { question, nodes: nodes.clone(), time_limit }.send::<Reply>(cluster).await?)
+        Ok(AskNodes { question, nodes: nodes.clone(), time_limit }.send::<SearchReply>(cluster).await?)
     };
 
-    let reply = |node: &String| -> Reply {
+    let reply = |node: &String| -> SearchReply {
         let answer = answers.as_ref()?.get(node).cloned();
         answer.unwrap_or_else(|| Err(format!("did not answer within {}s", time_limit.as_secs())))
     };

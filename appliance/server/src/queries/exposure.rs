@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use appliance_agent::services::{self, Reply, Request};
+use appliance_agent::services::{self, ServicesQuestion, ServicesReply};
 use appliance_analysis::access::{AccessTable, Ports, Unknown};
 use appliance_analysis::diagnosis::{UnmetNeeds, host_remarks};
 use appliance_analysis::evaluator::Changes;
@@ -100,7 +100,7 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
 
     // A preview does not wait for a host that is known to be down.
     let silent = if preview.is_empty() { BTreeSet::new() } else { silent_hosts(api.cluster())? };
-    let request = Request {
+    let request = ServicesQuestion {
         nodes: members
             .iter()
             .map(|member| member.name.clone())
@@ -205,7 +205,7 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
 }
 
 /// A script gets no plan, so its preview has the commands that the plan would print for Kubernetes.
-fn kubernetes_advice(policy: &Policy<'_>, replies: &BTreeMap<String, Reply>) -> Vec<Message> {
+fn kubernetes_advice(policy: &Policy<'_>, replies: &BTreeMap<String, ServicesReply>) -> Vec<Message> {
     if policy.preview.is_empty() {
         return Vec::new();
     }
@@ -306,9 +306,9 @@ struct Policy<'a> {
 
 impl Policy<'_> {
     /// Adds the answer of a host, and what the policy means for its services.
-    fn describe(&self, host: &mut HostExposure, reply: Option<Reply>) {
+    fn describe(&self, host: &mut HostExposure, reply: Option<ServicesReply>) {
         host.answered = reply.is_some();
-        let Reply {
+        let ServicesReply {
             services,
             problems,
             open_interfaces,

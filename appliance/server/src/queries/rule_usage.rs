@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use appliance_agent::traffic::{Reply, RuleUse, Subject};
+use appliance_agent::traffic::{RuleUse, TrafficReply, TrafficSubject};
 use appliance_dataplane::policy::endpoint_selector;
 use appliance_dataplane::traffic::rule_id;
 use appliance_planner::as_command;
@@ -78,7 +78,7 @@ pub(crate) async fn rule_usage(api: &Api, call: &Call<'_>, body: &Bytes) -> Answ
         let page = wanted(&stored, &staged, &spec).into_iter().skip(spec.offset).take(limit);
         page.flat_map(|policy| rules(policy).map(|(id, ..)| id)).collect()
     });
-    let subject = Subject::Usage { ids, revision: stored.revision.0 };
+    let subject = TrafficSubject::Usage { ids, revision: stored.revision.0 };
     let answers = Answers::new(traffic::ask(api, traffic::members(api)?, subject).await);
     let status = queries::calculate(move |_| {
         let mut policies = wanted(&stored, &staged, &spec);
@@ -109,10 +109,10 @@ pub(crate) async fn rule_usage(api: &Api, call: &Call<'_>, body: &Bytes) -> Answ
 }
 
 impl Answers {
-    fn new(replies: BTreeMap<String, Reply>) -> Answers {
+    fn new(replies: BTreeMap<String, TrafficReply>) -> Answers {
         let mut answers = Answers::default();
         for (host, reply) in replies {
-            let Reply::Usage(rules) = reply else {
+            let TrafficReply::Usage(rules) = reply else {
                 answers.unknown.insert(host, traffic::problem(reply));
                 continue;
             };

@@ -4,7 +4,7 @@
 //! depends on the response. The query then needs a quorum, and only the hosts that the change concerns can be unknown. It also
 //! includes the connected clients that could not connect again, for which each host evaluates all its open connections.
 
-use appliance_agent::traffic::{Reply, Subject};
+use appliance_agent::traffic::{TrafficReply, TrafficSubject};
 use appliance_analysis::access::AccessChange;
 use appliance_analysis::evaluator::Changes;
 use appliance_analysis::traffic::{Adviser, Names, StoppedFlow, StoppedWorking};
@@ -54,9 +54,9 @@ async fn ask_hosts(api: &Api, created: u64, connected: bool) -> Result<StoppedWo
     let mut stopped = StoppedWorking { includes_connected: connected, ..StoppedWorking::default() };
     stopped.unknown.extend(down.into_iter().map(|host| (host, "does not answer".to_owned())));
 
-    let subject = Subject::StoppedWorking { created, limit: FLOWS_MAX, connected };
+    let subject = TrafficSubject::StoppedWorking { created, limit: FLOWS_MAX, connected };
     for (host, reply) in traffic::ask(api, asked, subject).await {
-        if let Reply::StoppedWorking(of_host) = reply {
+        if let TrafficReply::StoppedWorking(of_host) = reply {
             stopped.add(&host, of_host);
         } else {
             stopped.unknown.insert(host, traffic::problem(reply));

@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use appliance_agent::questions::Question;
 use appliance_agent::questions::ask_nodes::{AskNodes, QUESTION_BYTES_MAX};
-use appliance_agent::services;
-use appliance_agent::traffic::{PendingChange, Reply, Request, SECONDS_KEPT, Subject, TIME_LIMIT};
+use appliance_agent::services::{ServicesQuestion, ServicesReply};
+use appliance_agent::traffic::{
+    PendingChange, SECONDS_KEPT, TIME_LIMIT, TrafficQuestion, TrafficReply, TrafficSubject,
+};
 use appliance_analysis::diagnosis::{Diagnosis, Inquiry, OpenedPorts};
 use appliance_analysis::tracer::PreparedPolicy;
 use appliance_analysis::traffic::{
@@ -89,7 +91,7 @@ pub(crate) async fn flows(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     filter.seconds = if filter.seconds == 0 { SECONDS_KEPT } else { filter.seconds };
 
     let port = filter.port.map(|port| OpenedPorts::of_question(&hosts, filter.protocol, port));
-    let status = collect(api, hosts, Subject::Flows(filter), limit).await?;
+    let status = collect(api, hosts, TrafficSubject::Flows(filter), limit).await?;
     let status = if takes_advice(call.query) {
         Box::pin(with_obstacles(api, status, port.unwrap_or_default())).await?
     } else {
@@ -136,7 +138,7 @@ pub(super) async fn stopped(
     change: PendingChange,
     revision: u64,
 ) -> Result<TrafficStatus, ApiError> {
-    let subject = Subject::Stopped { change, revision, limit: share(&hosts, STOPPED_MAX) };
+    let subject = TrafficSubject::Stopped { change, revision, limit: share(&hosts, STOPPED_MAX) };
     collect(api, hosts, subject, STOPPED_MAX).await
 }
 
@@ -173,17 +175,17 @@ fn share(hosts: &BTreeSet<String>, limit: usize) -> usize {
 async fn collect(
     api: &Api,
     hosts: BTreeSet<String>,
-    subject: Subject,
+    subject: TrafficSubject,
     limit: usize,
 ) -> Result<TrafficStatus, ApiError> {
-    let is_about_stored = matches!(subject, Subject::Flows(_));
+    let is_about_stored = matches!(subject, TrafficSubject::Flows(_));
     let (stored, replies) = tokio::join!(api.registry.policy(), ask(api, hosts, subject));
     let (stored, reader, now) = (stored?, api.registry.reader().clone(), OffsetDateTime::now_utc());
     let status = queries::calculate(move |may_continue| {
         let (mut status, names) = (TrafficStatus::default(), Names::new(&stored.policy));
         let mut sent = BTreeMap::new();
         for (host, reply) in replies {
-            let Reply::Flows(mut traffic) = reply else {
+            let TrafficReply::Flows(mut traffic) = reply else {
                 status.unknown.insert(host, problem(reply));
                 continue;
             };
@@ -244,12 +246,13 @@ pub(crate) async fn suggestion(api: &Api, call: &Call<'_>, body: &Bytes) -> Answ
     }
 
     let listening = listening(api, PeerGroups::new(&stored.policy).with_peers(&hosts, PEERS_MAX));
-    let (listening, replies) = tokio::join!(listening, ask(api, hosts, Subject::Observation(spec.seconds)));
+    let (listening, replies) =
+        tokio::join!(listening, ask(api, hosts, TrafficSubject::Observation(spec.seconds)));
 
     let mut observations = BTreeMap::new();
     let mut unknown = BTreeMap::new();
     for (host, reply) in replies {
-        let Reply::Observation(observation) = reply else {
+        let TrafficReply::Observation(observation) = reply else {
             unknown.insert(host, problem(reply));
             continue;
         };
@@ -283,8 +286,8 @@ pub(crate) async fn suggestion(api: &Api, call: &Call<'_>, body: &Bytes) -> Answ
 
 /// A host that does not answer is left out.
 async fn listening(api: &Api, nodes: BTreeSet<String>) -> Listening {
-    let replies = host_services::ask(api, services::Request { nodes, ..Default::default() }).await;
-    let ports = |reply: services::Reply| {
+    let replies = host_services::ask(api, ServicesQuestion { nodes, ..Default::default() }).await;
+    let ports = |reply: ServicesReply| {
         reply.services.iter().map(|service| (service.protocol, service.port)).collect()
     };
 
@@ -296,11 +299,15 @@ pub(crate) fn members(api: &Api) -> Result<BTreeSet<String>, ApiError> {
 }
 
 /// A reply for each node. A restricted host can ask only itself.
-pub(super) async fn ask(api: &Api, mut nodes: BTreeSet<String>, subject: Subject) -> BTreeMap<String, Reply> {
+pub(super) async fn ask(
+    api: &Api,
+    mut nodes: BTreeSet<String>,
+    subject: TrafficSubject,
+) -> BTreeMap<String, TrafficReply> {
     let cluster = api.cluster();
     let own = nodes.take(&cluster.node_name);
     let own = async { Some((own?, api.options.traffic.answer(subject.clone()).await)) };
-    let question = Question::Traffic(Request { nodes: nodes.clone(), subject: subject.clone() });
+    let question = Question::Traffic(TrafficQuestion { nodes: nodes.clone(), subject: subject.clone() });
     let not_asked = if cluster.restricted {
         Some("was not asked, because this host is restricted")
     } else if question.encode().len() > QUESTION_BYTES_MAX {
@@ -320,13 +327,17 @@ pub(super) async fn ask(api: &Api, mut nodes: BTreeSet<String>, subject: Subject
     let (own, mut replies) = tokio::join!(own, others);
     let reason = not_asked.unwrap_or("does not answer");
     for node in nodes {
-        replies.entry(node).or_insert_with(|| Reply::Problem(reason.to_owned()));
+        replies.entry(node).or_insert_with(|| TrafficReply::Problem(reason.to_owned()));
     }
     replies.extend(own);
     replies
 }
 
 /// Why a node has not given the expected reply.
-pub(super) fn problem(reply: Reply) -> String {
-    if let Reply::Problem(reason) = reply { reason } else { "has answered another question".to_owned() }
+pub(super) fn problem(reply: TrafficReply) -> String {
+    if let TrafficReply::Problem(reason) = reply {
+        reason
+    } else {
+        "has answered another question".to_owned()
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use appliance_agent::enforce::last_rules::{Difference, Request, TIME_LIMIT};
+use appliance_agent::enforce::last_rules::{Difference, LastRulesQuestion, TIME_LIMIT};
 use appliance_agent::questions::Question;
 use appliance_agent::questions::ask_nodes::AskNodes;
 use appliance_analysis::evaluator::Changes;
@@ -75,7 +75,7 @@ async fn differences(
     api: &Api,
     nodes: BTreeSet<String>,
 ) -> Result<Vec<(Difference, BTreeSet<String>)>, ApiError> {
-    let request = Request { nodes: nodes.clone(), revision: api.registry.reader().revision().0 };
+    let request = LastRulesQuestion { nodes: nodes.clone(), revision: api.registry.reader().revision().0 };
     let question = AskNodes { question: Question::LastRules(request), nodes, time_limit: TIME_LIMIT };
     let answers: BTreeMap<String, Option<Difference>> = question.send(api.cluster()).await?;
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_agent::connections::messages::{Found, Purpose};
-use appliance_agent::services;
+use appliance_agent::services::{ServicesQuestion, ServicesReply};
 use appliance_agent::traffic::PendingChange;
 use appliance_protocol::queries::traffic::TrafficStatus;
 use appliance_registry::error::ApiError;
@@ -29,7 +29,7 @@ pub(crate) struct AskedHosts {
 pub(crate) struct Answers {
     pub(crate) connections: BTreeMap<String, Found>,
     pub(crate) flows: TrafficStatus,
-    pub(crate) services: BTreeMap<String, services::Reply>,
+    pub(crate) services: BTreeMap<String, ServicesReply>,
 }
 
 impl AskedHosts {
@@ -56,7 +56,7 @@ impl AskedHosts {
             traffic::stopped(api, hosts, pending, revision),
             host_services::ask(
                 api,
-                services::Request { nodes, inventory: true, revision, ..Default::default() }
+                ServicesQuestion { nodes, inventory: true, revision, ..Default::default() }
             ),
         );
 

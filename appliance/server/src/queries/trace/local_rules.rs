@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use appliance_agent::services::Request;
+use appliance_agent::services::ServicesQuestion;
 use appliance_analysis::evaluator::Changes;
 use appliance_registry::error::ApiError;
 use appliance_registry::local_rules;
@@ -31,7 +31,7 @@ impl LocalRules {
         nodes.remove(&api.options.node_name);
 
         let mut replies =
-            host_services::ask(api, Request { nodes: nodes.clone(), ..Request::default() }).await;
+            host_services::ask(api, ServicesQuestion { nodes: nodes.clone(), ..Default::default() }).await;
         for node in nodes {
             if let Some(reply) = replies.remove(&node) {
                 found.by_host.insert(node, local_rules::decode(&reply.local_rules));

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use appliance_agent::dns_names::{Reply, Request, Subject, TIME_LIMIT};
+use appliance_agent::dns_names::{NamesQuestion, NamesReply, NamesSubject, TIME_LIMIT};
 use appliance_agent::questions::Question as NodeQuestion;
 use appliance_agent::questions::ask_nodes::AskNodes;
 use appliance_analysis::tracer::{Peer, PreparedPolicy, Question};
@@ -44,10 +44,10 @@ pub(super) async fn add_known(api: &Api, policy: &PreparedPolicy, question: &mut
     let pairs: Vec<(IpAddr, IpAddr)> =
         places.pairs.iter().map(|(client, server)| (client.ip(), server.ip())).collect();
     let replies =
-        join_all(places.nodes.iter().map(|node| ask(api, node, Subject::Pairs(pairs.clone())))).await;
+        join_all(places.nodes.iter().map(|node| ask(api, node, NamesSubject::Pairs(pairs.clone())))).await;
     let mut notes = Vec::new();
     for (node, reply) in places.nodes.into_iter().zip(replies) {
-        let Some(Reply::Names(all)) = reply else {
+        let Some(NamesReply::Names(all)) = reply else {
             notes.push(format!(
                 "not evaluated: the addresses that {node} has for DNS names, because it does not answer"
             ));
@@ -92,8 +92,8 @@ async fn look_up(
     notes: &mut Vec<String>,
 ) -> Result<Peer, ApiError> {
     let host = host.unwrap_or(&api.options.node_name);
-    let why = match ask(api, host, Subject::Lookup(name.clone())).await {
-        Some(Reply::Addresses(all)) => {
+    let why = match ask(api, host, NamesSubject::Lookup(name.clone())).await {
+        Some(NamesReply::Addresses(all)) => {
             let of_family = |family| {
                 all.iter().copied().filter(move |one| Family::of_address(*one) == family).take(ADDRESSES_MAX)
             };
@@ -102,22 +102,22 @@ async fn look_up(
             notes.push(format!("{host} has looked up {name}: {}", texts.join(", ")));
             return Ok(Peer::Domain { name, addresses });
         }
-        Some(Reply::Problem(why)) => printable(&why),
-        Some(Reply::Names(_)) | None => "it does not answer".to_owned(),
+        Some(NamesReply::Problem(why)) => printable(&why),
+        Some(NamesReply::Names(_)) | None => "it does not answer".to_owned(),
     };
     let message = format!("there is no host {name:?}, and {host} cannot look it up: {why}; write an address");
     Err(Status::bad_field(field, message).into())
 }
 
 /// `None` if the host does not answer. A restricted host can ask only itself.
-async fn ask(api: &Api, node: &str, subject: Subject) -> Option<Reply> {
+async fn ask(api: &Api, node: &str, subject: NamesSubject) -> Option<NamesReply> {
     if node == api.options.node_name {
         return Some(subject.answer(&api.options.dns).await);
     }
     if api.cluster().restricted {
         return None;
     }
-    let question = NodeQuestion::Names(Request { node: node.to_owned(), subject });
+    let question = NodeQuestion::Names(NamesQuestion { node: node.to_owned(), subject });
     let ask = AskNodes { question, nodes: [node.to_owned()].into(), time_limit: TIME_LIMIT };
     ask.send(api.cluster()).await.ok()?.remove(node)
 }

@@ -39,7 +39,7 @@ async fn ask(api: &Api, mut nodes: BTreeSet<String>, port: u16) -> BTreeMap<Stri
     }
 
     if !nodes.is_empty() && !api.cluster().restricted {
-        let question = NodeQuestion::PortRules(port_rules::Request { nodes: nodes.clone(), port });
+        let question = NodeQuestion::PortRules(port_rules::PortRulesQuestion { nodes: nodes.clone(), port });
         let ask = AskNodes { question, nodes, time_limit: TIME_LIMIT };
         rules.extend(ask.send::<PortRules>(api.cluster()).await.unwrap_or_default());
     }
