@@ -1,4 +1,5 @@
-//! Finds the objects that have changed, for code that keeps something about each of them.
+//! Tells a cache or an index which objects it must read again. The caller keeps the [`Position`] of its last update, and [`changed_keys`]
+//! returns the keys that have changed since then.
 
 use std::collections::BTreeSet;
 
@@ -50,6 +51,7 @@ pub fn changed_keys<'a>(
         return (Position { revision, ..newest }, keys.collect());
     }
 
+    // The recent events do not reach back far enough, so search the keys of the store.
     let since = if has_same_history { after.revision } else { Revision::ZERO };
     let written = prefixes.iter().flat_map(|prefix| reader.keys_after(prefix, since));
     let deleted = known.filter(|key| !reader.contains(key)).cloned();

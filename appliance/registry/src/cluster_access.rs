@@ -1,4 +1,6 @@
-//! The ClusterAccess, as the API applies it to its clients. The kernel applies it too, but not while a member is missing.
+//! Applies the ClusterAccess object, which limits the cluster's ports to some networks, to the clients of the API.
+//!
+//! The kernel enforces the same limit, but not while a member is missing. So the API also checks the address of each client.
 
 use std::net::IpAddr;
 
@@ -14,8 +16,9 @@ fn key() -> ResourceKey {
     ResourceKey::global(Kind::ClusterAccess, CLUSTER_ACCESS)
 }
 
-/// Whether a stored ClusterAccess names an address. One that cannot be read has no effect in the kernel either.
-fn names(value: &[u8], address: IpAddr) -> bool {
+/// Whether the stored ClusterAccess `value` admits an address. An unreadable object admits all, because it has no effect in the kernel
+/// either.
+fn value_admits(value: &[u8], address: IpAddr) -> bool {
     match stored::decode(&key(), value) {
         Ok(AnyResource::ClusterAccess(access)) => {
             access.spec.parsed_nets().iter().any(|net| net.contains(&address))
@@ -27,11 +30,12 @@ fn names(value: &[u8], address: IpAddr) -> bool {
 impl Registry {
     /// Whether a client may connect from an address that no member has. While a trial changes the networks, the kernel decides.
     pub fn admits(&self, address: IpAddr) -> Result<bool, ApiError> {
-        let (reader, key) = (self.reader(), Key::from(key().path()));
-        if reader.get(&key)?.is_none_or(|record| names(&record.value, address)) {
+        let key = Key::from(key().path());
+        if self.reader().get(&key)?.is_none_or(|record| value_admits(&record.value, address)) {
             return Ok(true);
         }
-        Ok(open_trial::read(reader)?.is_some_and(|trial| trial.value.changes(&key)))
+
+        Ok(open_trial::read(self.reader())?.is_some_and(|trial| trial.value.changes(&key)))
     }
 
     /// Whether the ClusterAccess has no network, so that no host can join.
@@ -46,9 +50,13 @@ impl Registry {
 /// Refuses a write that would cut off its own client.
 pub(crate) fn check_write(ops: &[Op], client: IpAddr) -> Result<(), ApiError> {
     let path = Key::from(key().path());
-    if !ops.iter().any(|op| matches!(op, Op::Put { key, value } if *key == path && !names(value, client))) {
+    if !ops
+        .iter()
+        .any(|op| matches!(op, Op::Put { key, value } if *key == path && !value_admits(value, client)))
+    {
         return Ok(());
     }
+
     let why =
         format!("it would cut off this client; add {client} to the networks, or run the command on a member");
     Err(Status::forbidden(Kind::ClusterAccess, CLUSTER_ACCESS, &why).into())

@@ -1,4 +1,4 @@
-//! Finds the objects that users have added to a new cluster, or have changed.
+//! Finds the objects that users have added or changed since the cluster was created, by comparing the store with the default objects.
 
 use appliance_resources::{AnyResource, Kind, ResourceKey};
 use appliance_storage::{Key, Reader};
@@ -9,8 +9,9 @@ use crate::stored;
 /// The stored objects that are not among `defaults`, or differ from them.
 pub fn differences(reader: &Reader, defaults: &[AnyResource]) -> Result<Vec<ResourceKey>, ApiError> {
     let keys = reader.keys(&Key::all()).into_iter().filter_map(|key| ResourceKey::parse(key.as_str()?));
-    let mut found = Vec::new();
-    // The excluded kinds describe the cluster and its past.
+    let mut differing = Vec::new();
+
+    // ClusterInformation and trials only describe the cluster and its past, so they do not count.
     for key in
         keys.filter(|key| key.kind.is_stored() && !matches!(key.kind, Kind::ClusterInformation | Kind::Trial))
     {
@@ -21,20 +22,23 @@ pub fn differences(reader: &Reader, defaults: &[AnyResource]) -> Result<Vec<Reso
                 .is_some_and(|stored| has_same_content(stored, default.clone())),
             None => false,
         };
-        found.extend((!is_default).then_some(key));
+        differing.extend((!is_default).then_some(key));
     }
-    Ok(found)
+
+    Ok(differing)
 }
 
+/// Whether two objects have the same labels, annotations and spec.
 fn has_same_content(stored: AnyResource, mut default: AnyResource) -> bool {
     default.set_defaults();
     let content = |mut object: AnyResource| {
-        // They follow those of the host.
+        // The node keeps these addresses equal to those of its host, so they are no change of a user.
         if let AnyResource::Node(node) = &mut object {
             node.spec.addresses.clear();
         }
         let meta = object.meta();
         (meta.labels.clone(), meta.annotations.clone(), object.to_value()["spec"].take())
     };
+
     content(stored) == content(default)
 }

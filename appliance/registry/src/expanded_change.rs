@@ -1,7 +1,9 @@
-//! A change that is not stored, with everything that follows from it and everything that is in force beside it.
+//! Completes a change that a client only asks about, and calculates the policy before and after it.
 //!
-//! A preview makes no write, so it has to add what the write pipeline would add. The plan, the tests, the search for affected clients
-//! and the check for a lock-out all begin here, so they judge the same two states.
+//! A real write changes more than the objects that the client sends. For example, a new label of a Node is copied to its HostEndpoint. The
+//! hosts also enforce objects that are not stored: those of the open trial, and their local rules. [`Registry::expand`] adds all of these
+//! to a preview. The plan, the PolicyTests, the search for affected clients and the check for a lock-out all begin here, so they judge the
+//! same two [`States`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,6 +21,7 @@ use crate::registry::Registry;
 use crate::stored;
 use crate::write::{assumed_addresses, site_sets};
 
+/// A change, together with the objects that are in force before it although they are not in the prepared policy.
 #[derive(Clone, Default)]
 pub struct ExpandedChange {
     /// The written and the deleted objects, and those whose labels or addresses follow them.
@@ -27,11 +30,12 @@ pub struct ExpandedChange {
     pub on_trial: Changes,
     /// The local rules of this host.
     pub local: Changes,
-    /// The stored bans that the change deletes. The prepared policy has no bans.
+    /// The stored bans that the change deletes. They are added to the state before the change, because the prepared policy has no bans.
     pub ended_bans: Changes,
     /// For a change that is stored already: its objects as they were before it.
     pub undone: Changes,
-    /// The hosts that take this step, if not all do. A removed host keeps its rules, and a held one begins with others.
+    /// The hosts whose rules follow the change, or `None` for all hosts. For example, a removed host keeps its last rules, and a host that
+    /// the history guard holds back begins with other rules than the stored ones.
     pub hosts: Option<BTreeSet<String>>,
 }
 
@@ -43,7 +47,8 @@ pub struct States {
 }
 
 impl Registry {
-    /// Expanding the `changes` of the result again adds nothing.
+    /// Adds what the write pipeline would add to these changes, and the objects that are in force beside the store. Expanding the `changes`
+    /// of the result again adds nothing.
     pub fn expand(&self, mut changes: Changes) -> Result<ExpandedChange, ApiError> {
         self.add_followers(&mut changes);
         assumed_addresses::add(self.reader(), &mut changes, None)?;
@@ -66,6 +71,7 @@ impl Registry {
         }
     }
 
+    /// The stored bans that `changes` deletes, as they are before the deletion.
     fn ended_bans(&self, changes: &Changes) -> Result<Changes, ApiError> {
         let mut bans = Changes::new();
         for (key, _) in changes.iter().filter(|(key, object)| object.is_none() && key.names_ban()) {
@@ -100,12 +106,12 @@ impl ExpandedChange {
         self.hosts.as_ref().is_none_or(|hosts| hosts.contains(host))
     }
 
-    /// The states of this host. The call blocks.
+    /// The policy of this host before and after the change. The call blocks.
     pub fn states(&self, stored: &Arc<PreparedPolicy>) -> States {
         self.states_with(stored, self.local.clone())
     }
 
-    /// The states of a host with these local rules. The call blocks.
+    /// The policy before and after the change for a host with these local rules. The call blocks.
     pub fn states_with(&self, stored: &Arc<PreparedPolicy>, local: Changes) -> States {
         let mut unstored = self.on_trial.clone();
         unstored.extend(self.undone.clone());
@@ -118,12 +124,13 @@ impl ExpandedChange {
         States { before, after }
     }
 
-    /// The written objects, for a question to other members. An older member would not add the followers.
+    /// The written objects, for a query to other members. They include the objects that [`Registry::expand`] has added, because an older
+    /// member would not add them.
     pub fn objects(&self) -> Vec<Value> {
         self.changes.values().flatten().map(AnyResource::to_value).collect()
     }
 
-    /// The deleted objects, for the same question.
+    /// The deleted objects, for the same query.
     pub fn deletions(&self) -> Vec<TrialDeletion> {
         let deleted = self.changes.iter().filter(|(_, object)| object.is_none());
         let deletions = deleted.map(|(key, _)| TrialDeletion {

@@ -1,6 +1,7 @@
-//! Remembers that the trial of a `protect` has expired, until the next `protect` or `unprotect` of its host.
+//! Remembers that the trial of a `protect` has expired, so that `status` can report it until the next `protect` or `unprotect` of the host.
 //!
-//! A script can start such a trial and never confirm it. Each host has a record of its own, because only the last trials are kept.
+//! A script can start such a trial and never confirm it, which leaves the host without that protection. Each host has a record of its own,
+//! because the store keeps only the last few Trial objects.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +32,7 @@ pub fn key(host: &str) -> Key {
     Key::from(format!("{EXPIRED_PROTECTIONS}{host}"))
 }
 
-/// The name of the expired trial, by host.
+/// The hosts whose last `protect` has expired, each with the name of that trial.
 pub fn by_host(registry: &Registry) -> Result<BTreeMap<String, String>, ApiError> {
     let mut expired = BTreeMap::new();
     for record in store(registry).list_local(EXPIRED_PROTECTIONS)? {
@@ -39,6 +40,7 @@ pub fn by_host(registry: &Registry) -> Result<BTreeMap<String, String>, ApiError
             expired.insert(record.value.host, record.value.trial);
         }
     }
+
     if let Some(open) = open_trial::read(registry.reader())? {
         // The leader writes the records some seconds after the end, and only with a quorum.
         if registry.trial_clock().time_left(&open).is_zero() {
@@ -52,10 +54,11 @@ pub fn by_host(registry: &Registry) -> Result<BTreeMap<String, String>, ApiError
             }
         }
     }
+
     Ok(expired)
 }
 
-/// The writes for the hosts of a trial that expires.
+/// The operations that store a record for each host that an expiring trial would have protected.
 pub(crate) fn writes(registry: &Registry, trial: &OpenTrial) -> Result<Vec<Op>, ApiError> {
     let mut writes = Vec::new();
     for host in protected_hosts(registry, trial) {
@@ -77,28 +80,33 @@ pub(crate) async fn delete_obsolete(registry: &Registry, author: &Author) -> Res
     Ok(())
 }
 
-/// Whether the host has left, or its protection was changed by a client that does not delete the record.
+/// Whether the host has left, or its protection has changed since the record was written. A client that writes the objects directly does
+/// not delete the record.
 fn is_obsolete(reader: &Reader, record: &Versioned<ExpiredProtection>) -> Result<bool, ApiError> {
     let host = &record.value.host;
-    let written = |key: ResourceKey| {
+    let revision_of = |key: ResourceKey| {
         reader.get(&Key::from(key.path())).map(|found| found.map(|found| found.mod_revision))
     };
-    let endpoint = written(protection::endpoint_key(host))?;
-    let configuration = written(protection::configuration_key(host))?;
+    let endpoint = revision_of(protection::endpoint_key(host))?;
+    let configuration = revision_of(protection::configuration_key(host))?;
+
     let was_protected = endpoint.max(configuration) > Some(record.revision);
     let was_unprotected = record.value.had_endpoint && endpoint.is_none();
     Ok(was_protected || was_unprotected || !reader.contains(&records::name_key(host)))
 }
 
-/// The hosts of a `protect` on trial. An older `ctl` sends only objects, so then its hosts follow from their endpoints and SSH ports.
+/// The hosts that a trial protects. The trial of a command names them. An older `ctl` sends only objects, so then a host counts if the
+/// trial closes its endpoint, or sets its SSH ports.
 fn protected_hosts(registry: &Registry, trial: &OpenTrial) -> BTreeSet<String> {
     if let Some(hosts) = &trial.protects {
         return hosts.clone();
     }
+
     let closes_already = |key: &ResourceKey| {
         let stored = registry.current(key).map(|current| current.resource);
         matches!(stored, Ok(AnyResource::HostEndpoint(endpoint)) if !endpoint.is_observed())
     };
+
     let mut hosts = BTreeSet::new();
     // A trial that this version cannot read must still expire.
     for (key, object) in registry.trial_changes(&trial.name).unwrap_or_default() {
@@ -116,6 +124,7 @@ fn protected_hosts(registry: &Registry, trial: &OpenTrial) -> BTreeSet<String> {
             _ => {}
         }
     }
+
     hosts.retain(|host| registry.reader().contains(&records::name_key(host)));
     hosts
 }

@@ -1,8 +1,14 @@
-//! Takes the objects of a single host through its join.
+//! Implements `join --keep-rules`, with which a single host brings its rules into a cluster. That transfer is the *handover*.
 //!
-//! The old member reads them from its store, and saves them next to its new identity. The new member writes them into the cluster
-//! with its own rights, also if the command has ended or the node has crashed. Until the cluster has all of them, the enforcer keeps
-//! the last rules of the host.
+//! Before the join, the node [`read`]s the objects from its own store, and [`save`]s them next to its new identity. After the join, [`run`]
+//! writes them into the cluster with the rights of the new member, even if the command has ended or the node has crashed. Until the cluster
+//! has all of them, the host keeps its last rules.
+//!
+//! | file in the data directory | contents |
+//! |---|---|
+//! | [`layout::HANDOVER`] | the objects to write; the handover is pending while this file exists |
+//! | [`layout::OWN_RULES`] | as YAML for an administrator: the objects that the cluster has refused, or all of them after a join without the flag |
+//! | [`layout::LEFT_BEHIND`] | as YAML with comments: what cannot be handed over |
 
 use std::fs;
 use std::path::Path;
@@ -39,7 +45,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// The pause after a search for missing objects is so many times as long as that search, which can compare large lists.
 const SEARCH_PAUSE_FACTOR: u32 = 20;
 
-/// Further blocks go into another revision.
+/// Upper limit for the blocks in one write. Further blocks go into another revision.
 const BLOCKS_PER_WRITE: usize = 5_000;
 
 /// The content of [`layout::HANDOVER`].
@@ -47,7 +53,7 @@ const BLOCKS_PER_WRITE: usize = 5_000;
 #[serde(rename_all = "camelCase")]
 struct Pending<Object> {
     objects: Vec<Object>,
-    /// See [`Handover::can_open`].
+    /// Whether the host can be more open with these objects than it was with its own store.
     can_open: bool,
 }
 
@@ -134,7 +140,8 @@ pub fn is_pending(data_dir: &Path) -> bool {
     data_dir.join(layout::HANDOVER).exists()
 }
 
-/// Whether a pending handover was not refused yet. After a refusal, only a person repeats it, so that no rules appear weeks later.
+/// Whether a handover is pending, and the cluster has not refused it. After a refusal, only a person repeats it, so that no rules appear
+/// weeks later.
 pub fn is_running(data_dir: &Path) -> bool {
     is_pending(data_dir) && !data_dir.join(layout::OWN_RULES).exists()
 }
@@ -163,10 +170,11 @@ pub async fn run(cluster: ClusterHandle, registry: Registry) {
     }
 }
 
-/// Writes the saved objects into the cluster. Returns a message if that needs a person, and an error if a retry can succeed.
+/// Writes the saved objects into the cluster. Returns `None` on success, a message if a person must act, and an error if a retry can
+/// succeed.
 pub async fn complete(cluster: &ClusterHandle, registry: &Registry) -> Result<Option<String>, ApiError> {
     match try_complete(cluster, registry).await {
-        Err(error) if !may_pass(&error) => Ok(Some(format!(
+        Err(error) if !is_retryable(&error) => Ok(Some(format!(
             "the handover of the host's rules has failed: {error}. Remove the cause, and repeat the join with --keep-rules"
         ))),
         result => result,
@@ -214,6 +222,7 @@ async fn try_complete(cluster: &ClusterHandle, registry: &Registry) -> Result<Op
     Ok(Some(refusal(&reasons, &file)))
 }
 
+/// Ends the handover if the cluster has all of its objects, for example because an administrator has applied them.
 fn finish_if_applied(cluster: &ClusterHandle, registry: &Registry) -> Result<(), ApiError> {
     let _turn = registry.handover.try_lock().map_err(|_| unavailable("a repeated join writes them"))?;
     let Pending { objects, can_open } = read_pending(&cluster.data_dir, registry)?;
@@ -224,13 +233,14 @@ fn finish_if_applied(cluster: &ClusterHandle, registry: &Registry) -> Result<(),
     Ok(())
 }
 
+/// Reads the saved objects, without what has expired since the join.
 fn read_pending(data_dir: &Path, registry: &Registry) -> Result<Pending<AnyResource>, ApiError> {
     // With its lists, the file is too large for `files::read_json`.
     let path = data_dir.join(layout::HANDOVER);
     let saved = fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice::<Pending<Value>>(&bytes)?));
     let saved = saved.map_err(files::cannot("read", &path)).map_err(Status::internal)?;
 
-    // The cluster deletes what has expired, so it would stay missing for ever.
+    // The cluster deletes an expired object, so the handover would wait for it for ever.
     let now = prepared::now(registry.reader());
     let mut objects = Vec::new();
     for value in saved.objects {
@@ -244,7 +254,8 @@ fn read_pending(data_dir: &Path, registry: &Registry) -> Result<Pending<AnyResou
     Ok(Pending { objects, can_open: saved.can_open })
 }
 
-/// Returns the reasons of all refusals. Blocks have writes of their own, because an older cluster refuses only them.
+/// Writes the objects into the cluster, and returns the reasons of all refusals. Blocks are written separately from rules, because an older
+/// cluster refuses only the blocks.
 async fn write(
     cluster: &ClusterHandle,
     registry: &Registry,
@@ -261,7 +272,7 @@ async fn write(
     for objects in blocks.chunks(BLOCKS_PER_WRITE).chain([&rules[..]]) {
         match registry.hand_over(&member, objects).await {
             Ok(()) => {}
-            Err(error) if may_pass(&error) => return Err(error),
+            Err(error) if is_retryable(&error) => return Err(error),
             Err(error) => reasons.push(crate::write::join::reason(&error)),
         }
     }
@@ -276,7 +287,7 @@ async fn write(
 }
 
 /// Whether another attempt can succeed. A conflict and a write with an unknown result are safe to repeat.
-fn may_pass(error: &ApiError) -> bool {
+fn is_retryable(error: &ApiError) -> bool {
     error.is_temporary() || [409, 504].contains(&error.status().code)
 }
 
@@ -294,6 +305,7 @@ fn missing(
     Ok(written.collect())
 }
 
+/// Deletes the files of the handover. If the handover cannot open the host, the history guard also gets the consent to follow the cluster.
 fn finish(cluster: &ClusterHandle, can_open: bool) -> Result<(), FileError> {
     if !can_open {
         consent::give(&cluster.data_dir, cluster.member)?;
@@ -303,7 +315,7 @@ fn finish(cluster: &ClusterHandle, can_open: bool) -> Result<(), FileError> {
     files::remove(&cluster.data_dir.join(layout::HANDOVER)).map(drop)
 }
 
-/// Only a restricted host has no reasons.
+/// The message about the objects that were not written. `reasons` is empty only for a restricted host, which does not try to write.
 fn refusal(reasons: &[String], file: &Path) -> String {
     let file = file.display();
     if reasons.is_empty() {

@@ -1,7 +1,7 @@
-//! The objects of `--local`, which are not in the store.
+//! Keeps the rules and blocks that commands with `--local` add. They apply only to this host, always have an end, and are not in the store.
 //!
-//! Their file is in the run directory, and has their ends by the monotonic clock with the id of the boot. So they survive a restart of
-//! the node, a full disk and a change of the time, but no reboot.
+//! They are saved in a file in the run directory, each with its end on the monotonic clock and with the id of the boot. So they survive a
+//! restart of the node, a full disk and a change of the time, but no reboot.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -26,26 +26,27 @@ const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// Upper limit for the local objects of a host. Each has a set in the kernel, and a line in each report.
 pub(crate) const LOCAL_OBJECTS_MAX: u16 = 64;
 
-/// Clones share the objects.
+/// The local objects of this host. Clones share them.
 #[derive(Clone, Default)]
 pub struct LocalRules {
     objects: watch::Sender<LocalObjects>,
-    /// The file, which is locked during a change.
+    /// The path of the file, once [`LocalRules::open`] has set it. Each change of the objects holds this lock.
     file: Arc<Mutex<Option<PathBuf>>>,
 }
 
+/// The form of a [`LocalObject`] in the file.
 #[derive(Serialize, Deserialize)]
 struct Saved {
     boot: String,
     object: Value,
-    /// By the monotonic clock.
+    /// The end of the object, as a reading of the monotonic clock.
     ends: Duration,
     timer: u16,
     description: Option<String>,
 }
 
 impl LocalRules {
-    /// Continues with the objects of the last process.
+    /// Loads the objects that the previous process has saved in this directory, and saves later changes there.
     pub fn open(&self, run_dir: &Path) {
         let path = run_dir.join(FILE);
         match files::read_json::<Vec<Saved>>(&path) {
@@ -72,7 +73,7 @@ impl LocalRules {
         self.objects.borrow().values().map(|local| local.object.to_value()).collect()
     }
 
-    /// Runs until it is aborted. The kernel ends the rules without this task.
+    /// Removes each object at its end, and runs until it is aborted. The kernel ends the rules even without this task.
     pub async fn remove_expired(self) {
         let mut objects = self.subscribe();
         loop {
@@ -98,6 +99,7 @@ impl LocalRules {
         if objects == *self.objects.borrow() {
             return Ok(result);
         }
+
         if let Some(path) = &*file {
             let saved: Vec<Saved> = objects.values().map(Saved::new).collect();
             files::write_json(path, &saved).map_err(Status::internal)?;

@@ -1,7 +1,8 @@
-//! The record of the open trial, and how long this member has known it.
+//! Reads the record of the open trial, and measures how long this member has known it. A trial is a change that reverts unless it is
+//! confirmed in time, and at most one is open.
 //!
-//! The record exists only while a trial is open. So a write without a trial finds nothing in the index of the store, and reads nothing
-//! from disk.
+//! The record exists only while a trial is open. So a write without a trial finds nothing in the index of the store, and reads nothing from
+//! disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -27,15 +28,16 @@ pub struct OpenTrial {
     pub objects: BTreeMap<String, u64>,
     /// The hosts that did not answer before the trial. Their silence does not block a confirmation.
     pub absent: BTreeSet<String>,
-    /// Whether the user who has started it may not write Nodes. Then its confirmation changes no Node either.
+    /// Whether the user who has started the trial lacks the right to write Nodes. The confirmation then changes no Node either.
     pub(crate) leaves_nodes: bool,
-    /// The hosts of its `protect`. `None` if the client has sent objects instead of a command.
+    /// The hosts that the command of the trial protects. `None` if the client has sent objects instead of a command.
     pub(crate) protects: Option<BTreeSet<String>>,
     #[serde(flatten)]
     pub other: Other,
 }
 
 impl OpenTrial {
+    /// Whether the trial changes the object with this key.
     pub fn changes(&self, key: &Key) -> bool {
         key.as_str().is_some_and(|key| self.objects.contains_key(key))
     }

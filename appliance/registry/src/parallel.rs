@@ -23,7 +23,8 @@ const ITEMS_PER_THREAD_MIN: usize = 100;
 /// The number of cores. It is kept, because `available_parallelism` reads several files.
 static CORES: LazyLock<usize> = LazyLock::new(|| thread::available_parallelism().map_or(1, usize::from));
 
-/// Returns false from the moment on when nobody waits for the result. The calculation then ends with any result.
+/// A function that a long calculation calls regularly. It returns false once nobody waits for the result. The calculation should then stop,
+/// and may return any result.
 pub type MayContinue<'a> = &'a (dyn Fn() -> bool + Sync);
 
 /// Runs `work` on another thread, until the time limit or until the future is dropped.
@@ -64,8 +65,8 @@ impl Drop for Waiting {
     }
 }
 
-/// Moves the other tasks of this thread to another one, and then runs `work`, which may take seconds. That is not possible in a
-/// runtime with one thread, which only tests have.
+/// Runs `work`, which may take seconds, on this thread without holding up other tasks: they move to another thread first. A runtime with
+/// one thread, which only tests have, cannot move them.
 pub fn off_runtime<T>(work: impl FnOnce() -> T) -> T {
     match Handle::current().runtime_flavor() {
         RuntimeFlavor::MultiThread => block_in_place(work),
@@ -73,10 +74,11 @@ pub fn off_runtime<T>(work: impl FnOnce() -> T) -> T {
     }
 }
 
-/// Calls `work` for consecutive parts of `0..items`, and returns the results in their order.
+/// Divides `0..items` into consecutive ranges, calls `work` for each range on a thread of its own, and returns the results in their order.
 pub(crate) fn in_parts<T: Send>(items: usize, work: impl Fn(Range<usize>) -> T + Sync) -> Vec<T> {
     let parts = (items / ITEMS_PER_THREAD_MIN).clamp(1, CORES.min(THREADS_MAX));
     let run = &|part: usize| work(items * part / parts..items * (part + 1) / parts);
+
     thread::scope(|scope| {
         let start = |part| (part, thread::Builder::new().spawn_scoped(scope, move || run(part)));
         let others: Vec<_> = (1..parts).map(start).collect();
@@ -84,6 +86,8 @@ pub(crate) fn in_parts<T: Send>(items: usize, work: impl Fn(Range<usize>) -> T +
             Ok(thread) => thread.join().unwrap_or_else(|panic| resume_unwind(panic)),
             Err(_no_thread) => run(part),
         });
+
+        // This thread takes the first part, and any part for which no thread could be started.
         [run(0)].into_iter().chain(others).collect()
     })
 }

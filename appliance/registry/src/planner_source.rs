@@ -1,4 +1,6 @@
-//! Gives the planner the state of this node, and the past for a rollback.
+//! Connects the planner to the store. The planner is pure code that turns a command such as `allow` into changes of objects, and it reads
+//! only through the trait [`Source`]. [`StoreSource`] implements that trait with the state of this node, and [`read_past`] reads the
+//! earlier objects that a rollback needs.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -31,7 +33,7 @@ use crate::selection::Selection;
 use crate::stored::prefix;
 use crate::{spared, stored};
 
-/// The store, for one attempt of a write.
+/// The planner's view of the store, for one attempt of a write.
 pub(crate) struct StoreSource<'a> {
     reader: &'a Reader,
     bans: &'a Bans,
@@ -39,6 +41,7 @@ pub(crate) struct StoreSource<'a> {
     pub(crate) revision: Revision,
     /// The revision of the record of the open trial. Zero without a trial.
     pub(crate) trial_revision: Revision,
+    /// The objects that the open trial writes or deletes.
     on_trial: Changes,
     /// For a command with `--local`: the objects that only this host has.
     pub(crate) local: Vec<AnyResource>,
@@ -52,6 +55,7 @@ impl StoreSource<'_> {
             reader.get(&Key::from(OPEN_TRIAL))?.map_or(Revision::ZERO, |record| record.mod_revision);
         // A trial that only a newer version can read must not stop all commands. The guard still protects its objects.
         let on_trial = registry.open_trial_name()?.and_then(|name| registry.trial_changes(&name).ok());
+
         Ok(StoreSource {
             reader,
             bans: registry.bans(),
@@ -76,7 +80,7 @@ impl Source for StoreSource<'_> {
         self.reader.get(&Key::from(key.path())).map_err(unreadable)?.as_ref().map(decode).transpose()
     }
 
-    /// An object that cannot be read has no effect on the hosts, and is left out.
+    /// Lists the objects of a kind with these labels, without bans. An unreadable object has no effect on the hosts, and is left out.
     fn list(&self, kind: Kind, labels: &str) -> Result<Vec<AnyResource>, PlanError> {
         let selection = Selection::parse(kind, labels, "")?;
         let listed = match kind {
@@ -84,6 +88,7 @@ impl Source for StoreSource<'_> {
             _ => self.reader.list(&prefix(kind)),
         };
         let (_, records) = listed.map_err(unreadable)?;
+
         let is_selected = |local: &&AnyResource| {
             local.kind() == kind
                 && selection.matches(None, &local.meta().name, local.to_value().to_string().as_bytes())
@@ -177,7 +182,7 @@ pub(crate) fn member_by_name(reader: &Reader, host: &str) -> Result<Option<Membe
     Ok(absent.find(|member| member.name == host))
 }
 
-/// Reads what a rollback needs from the history.
+/// Reads from the history the objects that a rollback restores.
 pub async fn read_past(registry: &Registry, rollback: &Rollback) -> Result<Past, ApiError> {
     let (history, named) = (registry.history(), rollback.undone().unwrap_or(rollback.revision));
     if registry.is_future(named) {
@@ -194,13 +199,16 @@ pub async fn read_past(registry: &Registry, rollback: &Rollback) -> Result<Past,
         past.undone
             .extend(outline.changes.iter().filter_map(|change| ResourceKey::parse(change.key.as_str()?)));
     }
+
+    // A rollback of all objects leaves out the bans. A set that only has the name of a ban is ordinary policy.
     let keys: Option<BTreeSet<Key>> =
         rollback.keys(&past.undone).map(|keys| keys.iter().map(|key| Key::from(key.path())).collect());
-    let edited = registry.bans().others(registry.reader())?;
+    let not_bans = registry.bans().others(registry.reader())?;
     let is_wanted = move |key: &Key| match &keys {
         Some(keys) => keys.contains(key),
-        None => net_in_key(key).is_none() || edited.contains(key),
+        None => net_in_key(key).is_none() || not_bans.contains(key),
     };
+
     let prefixes = Kind::POLICY.map(prefix).to_vec();
     let (_, current) = registry.reader().list_again(&prefixes, &is_wanted, |_| None)?;
     let records = match history.rewind(current, prefixes, is_wanted, Revision(rollback.revision)).await {
@@ -213,7 +221,7 @@ pub async fn read_past(registry: &Registry, rollback: &Rollback) -> Result<Past,
         Err(ListError::Fatal(error)) => return Err(error.into()),
     };
 
-    // The guard would refuse the whole rollback for a block of a network that is never blocked now.
+    // Take the networks of `never-block` out of the restored blocks, because the guard would refuse the whole rollback for them.
     let never = spared::never_blocked(registry.reader())?;
     let source = StoreSource::new(registry)?;
     for record in &records {
@@ -260,7 +268,7 @@ pub fn labels_of_host(reader: &Reader, host: &str) -> Result<Labels, Fatal> {
     Ok(Labels::new())
 }
 
-/// The rules file of this member's own copy, which needs no quorum.
+/// Exports the rules file from this member's own copy of the store, which needs no quorum.
 pub fn export_own_copy(registry: &Registry, facts: &Facts) -> Result<CommandStatus, ApiError> {
     let source = StoreSource::new(registry)?;
     let status = Request::Export.plan(&source, facts)?.status(false);

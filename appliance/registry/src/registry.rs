@@ -1,4 +1,5 @@
-//! Reads objects from the state of this node, as fresh as the client needs them. [`crate::write`] changes them.
+//! The [`Registry`], through which all other code reaches the objects in the store. This file has its reads, which wait until the state of
+//! this node is as fresh as the client needs. The writes are in [`crate::write`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +31,8 @@ const NEWER_REVISION_WAIT: Duration = Duration::from_secs(3);
 pub struct Registry {
     raft: Raft,
     reader: Reader,
-    /// It reads the reports of the nodes, which are only on the leader and always current.
+    /// Whether `reader` has the reports of the nodes instead of the replicated store ([`Registry::of_reports`]). Only the leader has them,
+    /// and they are always current, so a read never waits.
     has_reports: bool,
     history: History,
     trial_clock: TrialClock,
@@ -38,9 +40,9 @@ pub struct Registry {
     local_rules: LocalRules,
     pub(crate) test_runs: TestRuns,
     pub(crate) set_budget: SetBudget,
-    /// Held during each tested write, because only one of two concurrent ones could succeed.
+    /// Held during each write that the PolicyTests check, because only one of two concurrent ones could succeed.
     pub(crate) tested_writes: Arc<tokio::sync::Mutex<()>>,
-    /// Held while this host writes the objects that it has brought along.
+    /// Held while this host writes the objects of `join --keep-rules` into its new cluster.
     pub(crate) handover: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -107,7 +109,7 @@ impl Registry {
         self.set_budget.check_preview(&self.reader, changes).await
     }
 
-    /// The task that keeps this policy prepared.
+    /// Keeps the policy prepared while PolicyTests exist, so that no write waits for that. Runs until it is aborted.
     pub async fn prepare_for_writes(self) {
         self.policy.prepare_for_writes(self.raft, self.reader).await;
     }
@@ -174,7 +176,7 @@ impl Registry {
     /// Waits until the state of this node is recent enough.
     pub async fn wait_until_fresh(&self, freshness: Freshness) -> Result<(), ApiError> {
         match freshness {
-            // A revision that does not exist here is that of another leader.
+            // Each leader numbers its reports itself, so an unknown revision comes from another leader and will never arrive.
             Freshness::NotOlderThan(revision) | Freshness::Exact(revision)
                 if self.has_reports && revision > self.reader.revision().0 =>
             {

@@ -37,7 +37,7 @@ pub struct Selection {
     changed: Option<ChangedObjects>,
 }
 
-/// The field of revisions that selects them by the objects that they changed.
+/// The field by which a client selects the revisions that changed some objects, as in `spec.changes=Tier/default`.
 const CHANGES: &str = "spec.changes";
 
 /// The value of the field [`CHANGES`].
@@ -91,7 +91,8 @@ impl Selection {
         Ok(Selection { labels, fields, changed })
     }
 
-    /// The objects that a revision must have changed. The other methods ignore this, because the history has an index for it.
+    /// The objects that a selected revision must have changed. The other methods ignore this requirement, because the caller finds such
+    /// revisions in the index of the history.
     pub fn changed(&self) -> Option<&ChangedObjects> {
         self.changed.as_ref()
     }

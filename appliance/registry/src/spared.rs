@@ -1,4 +1,4 @@
-//! Reads the addresses that no new block may have.
+//! Reads the addresses that no new block may contain: the networks of `never-block`, and the addresses of the members.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,7 +12,7 @@ use appliance_storage::{Fatal, Key, Reader};
 
 use crate::stored;
 
-/// The networks that the SafetySettings name.
+/// The networks that the SafetySettings exempt from all blocks.
 pub fn never_blocked(reader: &Reader) -> Result<NetSet, Fatal> {
     let key = ResourceKey::global(Kind::SafetySettings, SAFETY_SETTINGS);
     match reader.get(&Key::from(key.path()))?.map(|record| stored::decode(&key, &record.value)) {
@@ -29,15 +29,19 @@ pub(crate) struct Owner {
     pub(crate) is_current: bool,
 }
 
-/// The verified addresses of all members. Packets of the host itself are never blocked.
+/// The verified addresses of all members, each with its member. Loopback addresses are left out, because the packets of the host itself are
+/// never blocked.
 pub(crate) fn members(reader: &Reader) -> Result<BTreeMap<IpAddr, Owner>, Fatal> {
     let (_, stored) = reader.list_several(&[Key::from(MEMBERS), Key::from(ADDRESSES)])?;
-    let (mut owners, mut reported) = (BTreeMap::new(), ReportedAddresses::default());
+    let mut owners = BTreeMap::new();
+    let mut reported = ReportedAddresses::default();
     let current = |name: &str| Owner { name: name.to_owned(), is_current: true };
+
     for record in stored {
         if let Some(node) = reported_addresses::node_of(&record.key) {
             reported.set(node, reported_addresses::decode(&record.key, &record.value));
         } else if let Ok(member) = records::decode::<MemberRecord>(&record.value) {
+            // `seen` has the addresses from which the member has connected, the newest first. Only the newest of each family is current.
             for address in &member.seen {
                 owners
                     .entry(*address)
@@ -50,12 +54,14 @@ pub(crate) fn members(reader: &Reader) -> Result<BTreeMap<IpAddr, Owner>, Fatal>
                     owners.insert(*newest, current(&member.name));
                 }
             }
-            // The addresses of a restricted host are only its claims.
+
+            // The addresses that a restricted host advertises are only its claims.
             if !member.restricted {
                 owners.extend(member.socket_addresses().map(|address| (address.ip(), current(&member.name))));
             }
         }
     }
+
     owners.extend(reported.iter().map(|(node, _, address)| (address, current(node))));
     owners.retain(|address, _| !address.is_loopback());
     Ok(owners)

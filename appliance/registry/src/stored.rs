@@ -56,15 +56,17 @@ pub fn decode_unstored(object: Value) -> Result<AnyResource, String> {
     Ok(resource)
 }
 
-/// Returns an object without the fields of its spec that have a value which this version cannot read. The first such value becomes an
-/// unknown field, so that the endpoints that depend on the object are denied. Without it they could be more open than intended. A policy
-/// without its selector applies to all endpoints.
+/// Salvages an object whose spec has values that this version cannot read, for example because a newer version wrote them.
+///
+/// The fields with such values are removed. That alone could leave endpoints more open than intended, so an unknown field is added in their
+/// place, which closes the endpoints that depend on the object. A policy that loses its selector applies to all endpoints.
 fn readable_part(value: &[u8], errors: &FieldErrors) -> Option<AnyResource> {
     let mut object: Value = serde_json::from_slice(value).ok()?;
     let spec = object.get_mut("spec")?.as_object_mut()?;
     let paths: Vec<&str> =
         errors.0.iter().map(|error| error.path.strip_prefix("spec.")).collect::<Option<_>>()?;
     spec.retain(|name, _| !paths.iter().any(|path| path.split(['.', '[']).next() == Some(name)));
+
     let first = paths.first()?;
     let unknown =
         if first.contains(['.', '[']) { (*first).to_owned() } else { format!("{first} with this value") };
@@ -91,7 +93,7 @@ pub fn is_enforced(key: &Key) -> bool {
             .is_some_and(|key| matches!(key.kind, Kind::ClusterAccess | Kind::NatPolicy))
 }
 
-/// The block in a record. Other sets can be large, so they are not decoded.
+/// Decodes a record if it is a block. Other network sets can be large, so they are not decoded.
 pub fn with_block_label(key: &Key, value: &[u8]) -> Option<AnyResource> {
     if !is_block(key, value) {
         return None;

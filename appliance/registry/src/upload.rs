@@ -34,6 +34,7 @@ pub(crate) async fn store(
     if reader.bytes(&Key::from(UPLOADS)) >= STORED_BYTES_MAX {
         return Err(ProposeError::Busy);
     }
+
     // The id is random, because two attempts of one request can run at once with different plans.
     let id = u128::from_be_bytes(new_request_id().0);
     let mut keys = Vec::new();
@@ -58,7 +59,7 @@ pub(crate) async fn delete(raft: &Raft, author: &Author, parts: &[Key]) -> Resul
     Ok(())
 }
 
-/// The command has no conditions, and Raft checks its limits. So its outcome needs no check.
+/// Proposes a write without conditions. Raft checks its limits, so its outcome needs no check.
 async fn write(raft: &Raft, author: &Author, then: Vec<Edit>) -> Result<(), ProposeError> {
     let author = Author { request: Some(new_request_id()), ..author.clone() };
     let command = Command::Write { author, compare: Vec::new(), then, otherwise: Vec::new() };

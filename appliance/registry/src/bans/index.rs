@@ -1,4 +1,9 @@
-//! The revision and the end of each stored ban. The index is made at its first use, and each use reads the changes since the last.
+//! An index in memory with the revision and the end time of each stored ban. It is built at its first use, and each later use first reads
+//! the changes since the previous one.
+//!
+//! A ban is a GlobalNetworkSet whose name contains its address and its *owner*, the program that has added it:
+//! `block-203.0.113.7.abe067-fail2ban-web1-sshd`. A set with such a name is not a ban if it blocks a whole network, or if a user has edited
+//! it. The index calls these sets the *others*, and keeps their keys so that callers can treat them as ordinary policy.
 //!
 //! Commands search the index, and enforcement takes the bans from it after a start. So an error here can unblock an address.
 
@@ -23,12 +28,13 @@ const BANS_MAX: usize = 250_000;
 /// The end of a permanent ban. An `Option` would make each entry larger.
 const NEVER: Time = Time(u64::MAX);
 
-/// Clones share the index. The first call reads all bans, so it can block for a second.
+/// A handle to the index. Clones share it. The first call reads all bans, so it can block for a second.
 #[derive(Clone, Default)]
 pub struct Bans(Arc<Mutex<Index>>);
 
 #[derive(Default)]
 struct Index {
+    /// The index includes all changes of the store up to this position.
     position: Position,
     /// The keys share their memory with those of the store.
     bans: BTreeMap<Key, Entry>,
@@ -51,7 +57,7 @@ impl Entry {
 #[derive(Default)]
 pub struct InForce {
     pub count: usize,
-    /// Some of them, the last one first.
+    /// As many of these bans as the caller has asked for, the newest one first.
     pub newest: Vec<Ban>,
 }
 
@@ -83,8 +89,8 @@ impl Bans {
         self.0.try_lock().map_or(Ok(()), |mut index| index.update(reader))
     }
 
-    /// [`changed_keys`] without the bans, which are too many to read for each caller. A `known` key stays, because its set can have
-    /// become a ban.
+    /// Like [`changed_keys`], but without the bans, which are too many for each caller to read. A changed key that is in `known` is always
+    /// returned, because the caller must notice if that set has become a ban.
     pub(crate) fn changed_others<T>(
         &self,
         reader: &Reader,
@@ -118,7 +124,7 @@ impl Bans {
         }
     }
 
-    /// The keys of the wanted bans, up to a number.
+    /// The keys of at most `limit` bans whose address is wanted.
     pub(crate) fn find(
         &self,
         reader: &Reader,
@@ -130,7 +136,7 @@ impl Bans {
         Ok(wanted.take(limit).cloned().collect())
     }
 
-    /// The bans in force, of which it names `limit`. It leaves out those with the keys `replaced`.
+    /// Counts the bans that have not ended, and lists the newest `limit` of them. Bans with a key in `replaced` are left out.
     pub fn in_force(
         &self,
         reader: &Reader,
@@ -154,7 +160,7 @@ impl Bans {
         Ok(ended.map(|(key, entry)| (key.clone(), entry.revision)).collect())
     }
 
-    /// Refuses new bans beyond the limit.
+    /// Refuses a write that adds bans, if the cluster would then have more than [`BANS_MAX`].
     pub(crate) fn check_limit(&self, reader: &Reader, ops: &[Op]) -> Result<(), ApiError> {
         self.check_count(reader, ops, BANS_MAX)
     }
@@ -164,17 +170,20 @@ impl Bans {
         if reader.records() + ops.len() as u64 <= limit as u64 {
             return Ok(());
         }
+
         let is_new = |op: &&Op| matches!(op, Op::Put { key, value } if decode(key, value).is_some() && !reader.contains(key));
         let new = ops.iter().filter(is_new).count();
         if new == 0 || self.current(reader)?.bans.len() + new <= limit {
             return Ok(());
         }
+
         let message = format!(
             "the cluster would have more than {limit} bans; shorten their time, or put the addresses into a list"
         );
         Err(Status::bad_request(message).into())
     }
 
+    /// Locks the index, and brings it up to date.
     fn current(&self, reader: &Reader) -> Result<MutexGuard<'_, Index>, Fatal> {
         // An update that has panicked has not changed the position, so it is repeated.
         let mut index = self.0.lock().unwrap_or_else(PoisonError::into_inner);

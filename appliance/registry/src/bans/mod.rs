@@ -1,7 +1,9 @@
-//! The [bans](appliance_resources::blocks::ban) in the store.
+//! Finds the [bans](appliance_resources::blocks::ban) in the store: the blocks of single addresses that a program such as fail2ban has
+//! added.
 //!
-//! They are no part of the prepared policy, so they cost it neither time nor memory, and no PolicyTest sees them. A query adds those
-//! of the addresses that it is about. [`records`] finds and reads single bans, and [`Bans`] knows the ends of all.
+//! A cluster can have very many bans, so they are not part of the prepared policy. They cost that policy neither time nor memory, and no
+//! PolicyTest sees them. A query adds only the bans of the addresses that it is about. [`records`] finds and reads single bans, and
+//! [`Bans`] is an index with the end times of all bans.
 
 mod index;
 pub mod records;

@@ -1,4 +1,7 @@
 //! Recognises, finds and decodes the records of bans.
+//!
+//! A ban is a GlobalNetworkSet whose name contains its address and its *owner*, the program that has added it:
+//! `block-203.0.113.7.abe067-fail2ban-web1-sshd`. So the key alone often tells whether a record matters.
 
 use std::net::IpAddr;
 
@@ -28,13 +31,13 @@ pub fn net_in_key(key: &Key) -> Option<IpNet> {
     ban::net_in_name(name(key)?)
 }
 
-/// The beginnings of the keys of all bans that have an address.
+/// The key prefixes of all bans that contain this address.
 pub fn prefixes_of(address: IpAddr) -> Vec<Key> {
     let nets = ban::nets_with(address).into_iter();
     nets.map(|net| key(&format!("{}.", ban::name_without_owner(net)))).collect()
 }
 
-/// The stored bans that have one of these addresses.
+/// The stored bans that contain one of these addresses.
 pub fn of_addresses(
     reader: &Reader,
     addresses: impl IntoIterator<Item = IpAddr>,
@@ -45,13 +48,14 @@ pub fn of_addresses(
     Ok(reader.list_several(&prefixes)?.1)
 }
 
-/// Whether an operation only adds, changes or ends a ban. The name is not enough, because a client chooses it.
+/// Whether an operation only adds, changes or ends a ban: the key must hold a ban or nothing, both before and after the operation. The name
+/// alone is not enough, because a client chooses it.
 pub(crate) fn is_change(reader: &Reader, op: &Op) -> bool {
-    let leaves_no_other_set = match op {
+    let is_ban_or_absent_afterwards = match op {
         Op::Put { key, value } => decode(key, value).is_some(),
         Op::Delete { key } | Op::Get { key } => has_owner(key),
     };
-    leaves_no_other_set
+    is_ban_or_absent_afterwards
         && reader
             .get(op.key())
             .is_ok_and(|stored| stored.is_none_or(|stored| decode(&stored.key, &stored.value).is_some()))

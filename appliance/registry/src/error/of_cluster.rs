@@ -1,4 +1,4 @@
-//! The status codes for the errors of the cluster.
+//! Converts the errors of the crate `appliance_cluster` into errors of the API, and chooses the HTTP status code for each.
 
 use appliance_cluster::join::refusal::JoinRefusal;
 use appliance_cluster::members::membership::MembershipError;

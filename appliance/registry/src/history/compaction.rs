@@ -30,7 +30,7 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// The index of the history is updated in the last of this many intervals. In the first one, it would delay enforcement after a start.
 const INTERVALS_FOR_INDEX: usize = 12;
 
-/// Changes of policy that are kept, and as many rewrites of large objects and changes of bans.
+/// How many changes of policy the history keeps. It keeps as many rewrites of large objects, and as many changes of bans.
 const POLICY_CHANGES: usize = 10_000;
 
 /// Runs until it is aborted.
@@ -41,6 +41,7 @@ pub async fn run(store: RecordStore, history: History, clock: HousekeepingClock,
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let compactor = Compactor { store, history, node_name, kept: POLICY_CHANGES };
     let mut uploads = Cleanup::default();
+
     for round in (1..=INTERVALS_FOR_INDEX).cycle() {
         compactor.store.raft().until_in_group().await;
         ticks.tick().await;
@@ -49,6 +50,7 @@ pub async fn run(store: RecordStore, history: History, clock: HousekeepingClock,
         {
             tracing::debug!("cannot delete abandoned uploads now: {error}");
         }
+
         match compactor.compact_if_due(round == INTERVALS_FOR_INDEX, clock.now()).await {
             Ok(()) => {}
             Err(error) if error.is_temporary() => tracing::debug!("cannot compact the history now: {error}"),
@@ -66,6 +68,7 @@ pub(crate) struct Compactor {
 }
 
 impl Compactor {
+    /// Runs one round: updates the index if asked to, and on the leader compacts the history if that is due.
     pub(crate) async fn compact_if_due(
         &self,
         updates_index: bool,
@@ -77,6 +80,8 @@ impl Compactor {
         if !self.store.raft().status().is_leader() || self.due(now)?.is_none() {
             return Ok(());
         }
+
+        // This member's state can be old, so decide again when it is up to date.
         self.store.catch_up().await?;
         match self.due(now)? {
             Some(before) => self.compact(before).await,
@@ -84,13 +89,13 @@ impl Compactor {
         }
     }
 
-    /// The revision to compact to.
+    /// The revision to compact to. `None` if no compaction is due.
     fn due(&self, now: OffsetDateTime) -> Result<Option<Revision>, Fatal> {
         let now_ms = u64::try_from(now.unix_timestamp_nanos() / 1_000_000).unwrap_or_default();
         Ok(self.store.reader().compaction_due(now_ms)?.max(self.due_by_size()?))
     }
 
-    /// `None` while some members cannot read a history from which large changes are missing.
+    /// The limit in bytes. `None` while some members cannot read a history from which large changes are missing.
     fn limit(&self) -> Result<Option<Limit>, Fatal> {
         let reader = self.store.reader();
         (feature_level::of_cluster(reader)? >= LARGE_VALUES).then(|| Limit::read(reader)).transpose()
@@ -101,10 +106,13 @@ impl Compactor {
         let (reader, Some(Limit { bytes, since })) = (self.store.reader(), self.limit()?) else {
             return Ok(None);
         };
+
         if reader.history_bytes(since) > bytes / 2 {
             return Ok(Some(reader.first_revision_within(bytes / 4)));
         }
-        // Only a lower limit makes the archive too large. The first sum is quick, and nearly always decides.
+
+        // The archive can be too large only if the limit was lowered. Its total size is quick to read, and nearly always decides.
+        // Compacting one more revision is enough to make `compact` trim the archive.
         let counted = || archive::parts(reader).into_iter().filter(|part| part.revision >= since);
         let is_full = reader.bytes(&Key::from(ARCHIVE)) > bytes / 2
             && counted().map(|part| part.bytes as u64).sum::<u64>() > bytes / 2;
@@ -117,14 +125,18 @@ impl Compactor {
         let mut writer =
             archive::Writer::new(store, author::node(&self.node_name, "compaction"), limit.is_some())?;
         let archived = archive::range(reader)?;
+
         let mut classes = self.history.classes().await?;
-        // Older members need each of these changes to read a past state.
+
+        // Older members need every large change and every ban to read a past state, so these count as policy until all are upgraded.
         let knows_bans = feature_level::of_cluster(reader)? >= BANS;
         for class in classes.values_mut() {
             if (*class == Class::LargePolicy && limit.is_none()) || (*class == Class::Ban && !knows_bans) {
                 *class = Class::Policy;
             }
         }
+
+        // Copy the changes that must stay to the archive.
         let mut retained = Retained::newest(&classes, self.kept);
         retained.policy = retained.policy.max(archived.start);
         retained.large = retained.large.max(archive::large_start(reader)?);
@@ -138,6 +150,8 @@ impl Compactor {
             // Another leader has compacted meanwhile, so some changes may not have been copied.
             return Ok(());
         }
+
+        // Find the records of the archive that are too old, or that exceed its half of the limit.
         let class_of = |part: &Part| match part.is_value {
             true => Class::LargePolicy,
             false => classes.get(&part.revision).copied().unwrap_or(Class::Policy),
@@ -150,6 +164,7 @@ impl Compactor {
             retained = retained.within(&sizes, bytes / 2);
         }
         parts.retain(|part| !retained.keeps(part.revision, class_of(part)));
+
         writer.finish(retained, before, parts).await?;
         store.raft().propose(Command::Compact { before }.encode()).await?;
         tracing::debug!("compacted the history before revision {before}");

@@ -14,6 +14,7 @@ use super::retention::{Class, is_archive};
 pub(crate) struct Index {
     /// Most keys have only one revision, so a list for each would be mostly overhead.
     changes: BTreeSet<(Key, Revision)>,
+    /// What each revision has changed.
     pub(crate) classes: BTreeMap<Revision, Class>,
     /// The index has all changes that the store and the archive have of these revisions.
     covered: Range<Revision>,
@@ -41,15 +42,18 @@ impl Index {
             .take_while(move |(key, _)| key.starts_with(prefix))
     }
 
+    /// Forgets the revisions that a compaction has removed without copying them to the archive.
     fn remove_compacted(&mut self, reader: &Reader) -> Result<(), Fatal> {
         if self.compacted == reader.compacted() {
             return Ok(());
         }
+
         let archived = archive::range(reader)?;
         self.compacted = archived.end;
         if self.covered.start >= archived.end {
             return Ok(());
         }
+
         let kept = archive::revisions(reader, &archived);
         let is_kept = |revision: &Revision| *revision >= archived.end || kept.binary_search(revision).is_ok();
         self.classes.retain(|revision, _| is_kept(revision));
@@ -57,6 +61,7 @@ impl Index {
         Ok(())
     }
 
+    /// Extends the index to the current revision.
     fn add_newer(&mut self, reader: &Reader) -> Result<(), Fatal> {
         let end = reader.revision().next();
         while self.covered.end < end {
@@ -72,6 +77,7 @@ impl Index {
         Ok(())
     }
 
+    /// Extends the index back to `first`, from the history of the store and then from the archive.
     fn add_older(&mut self, reader: &Reader, first: Revision) -> Result<(), Fatal> {
         while self.covered.start > first
             && let Some(outline) = reader.outline(self.covered.start.previous())?
@@ -79,10 +85,12 @@ impl Index {
             self.covered.start = self.covered.start.previous();
             self.add(reader, self.covered.start, outline.changes);
         }
+
         let missing = first.max(archive::range(reader)?.start)..self.covered.start;
         if missing.is_empty() {
             return Ok(());
         }
+
         for revision in archive::revisions(reader, &missing).into_iter().rev() {
             let Some(outline) = archive::outline(reader, revision)? else {
                 self.covered.start = revision.next();
@@ -97,6 +105,7 @@ impl Index {
     fn add(&mut self, reader: &Reader, revision: Revision, changes: Vec<KeyChange>) {
         self.classes.extend(Class::of(&changes).map(|class| (revision, class)));
         for KeyChange { key, .. } in changes.into_iter().filter(|change| !is_archive(&change.key)) {
+            // Share the memory of an equal key in the index or in the store.
             let known = self.under(&key).next().map(|(known, _)| known.clone()).filter(|known| *known == key);
             self.changes.insert((known.unwrap_or_else(|| reader.shared_key(key)), revision));
         }

@@ -1,4 +1,7 @@
-//! The limit for the size of the history, and how much of it is used.
+//! Reads the limit for the size of the history, and reports how much of it is used.
+//!
+//! An administrator can set the limit with `historyLimitMiB` in the SafetySettings. The history has two parts, the recent revisions in the
+//! store and the archive of older changes, and compaction keeps each part within half of the limit.
 
 use appliance_cluster::records::HISTORY_LIMITED;
 use appliance_resources::kinds::safety_settings::{HISTORY_MIB_DEFAULT, SAFETY_SETTINGS};
@@ -11,11 +14,13 @@ use time::OffsetDateTime;
 use super::archive;
 use super::past::History;
 
-/// The limit. The store and the archive have half of it each.
+const MEBIBYTE: u64 = 1024 * 1024;
+
+/// The limit for the size of the history.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limit {
     pub(crate) bytes: u64,
-    /// Older revisions do not count, so that an upgrade removes nothing.
+    /// The first revision that counts towards the limit.
     pub(crate) since: Revision,
 }
 
@@ -25,6 +30,7 @@ pub(crate) struct Limit {
 pub struct Usage {
     pub bytes: u64,
     pub limit_bytes: u64,
+    /// The oldest change that the history has.
     pub oldest_revision: u64,
     #[serde(with = "time::serde::rfc3339::option")]
     pub oldest_time: Option<OffsetDateTime>,
@@ -33,37 +39,42 @@ pub struct Usage {
 }
 
 impl Limit {
-    /// A limit that an administrator has set applies to all revisions.
+    /// Reads the limit that an administrator has set, or else returns the default.
+    ///
+    /// A limit that was set applies to all revisions. The default applies only from the upgrade that introduced it, so that this upgrade
+    /// removes no history.
     pub(crate) fn read(reader: &Reader) -> Result<Limit, Fatal> {
-        let settings =
-            reader.get(&ResourceKey::global(Kind::SafetySettings, SAFETY_SETTINGS).path().into())?;
-        let settings = settings.and_then(|record| serde_json::from_slice::<Value>(&record.value).ok());
-        let (mebibytes, since) =
-            match settings.and_then(|settings| settings["spec"]["historyLimitMiB"].as_u64()) {
-                Some(mebibytes) => (mebibytes, Revision::ZERO),
-                None => {
-                    let upgrade = reader.get(&Key::from(HISTORY_LIMITED))?;
-                    (
-                        HISTORY_MIB_DEFAULT.unsigned_abs(),
-                        upgrade.map_or(Revision::ZERO, |record| record.create_revision),
-                    )
-                }
-            };
-        Ok(Limit { bytes: mebibytes.saturating_mul(1024 * 1024), since })
+        let key = ResourceKey::global(Kind::SafetySettings, SAFETY_SETTINGS);
+        let record = reader.get(&key.path().into())?;
+        let settings = record.and_then(|record| serde_json::from_slice::<Value>(&record.value).ok());
+
+        if let Some(mebibytes) = settings.and_then(|settings| settings["spec"]["historyLimitMiB"].as_u64()) {
+            return Ok(Limit { bytes: mebibytes.saturating_mul(MEBIBYTE), since: Revision::ZERO });
+        }
+
+        let upgrade = reader.get(&Key::from(HISTORY_LIMITED))?;
+        let since = upgrade.map_or(Revision::ZERO, |record| record.create_revision);
+        Ok(Limit { bytes: HISTORY_MIB_DEFAULT.unsigned_abs() * MEBIBYTE, since })
     }
 }
 
 impl History {
+    /// Measures the history of this member.
     pub fn usage(&self) -> Result<Usage, Fatal> {
         let reader = self.reader();
-        let (archived, parts) = (archive::range(reader)?, archive::parts(reader));
+        let archived = archive::range(reader)?;
+        let parts = archive::parts(reader);
+        let archive_bytes: u64 = parts.iter().map(|part| part.bytes as u64).sum();
+
+        // The oldest change is in the archive, or else it is the first one that the store still has. An empty store has `Revision::FIRST`,
+        // so the first change of all has the revision after it.
         let changes = parts.iter().filter(|part| !part.is_value).map(|part| part.revision);
         let oldest = changes.filter(|revision| archived.contains(revision)).min();
         let oldest = oldest.unwrap_or(archived.end).max(Revision::FIRST.next());
         let seconds = self.author(oldest)?.and_then(|author| i64::try_from(author.time / 1_000).ok());
+
         Ok(Usage {
-            bytes: reader.history_bytes(Revision::ZERO)
-                + parts.iter().map(|part| part.bytes as u64).sum::<u64>(),
+            bytes: reader.history_bytes(Revision::ZERO) + archive_bytes,
             limit_bytes: Limit::read(reader)?.bytes,
             oldest_revision: oldest.0,
             oldest_time: seconds.and_then(|seconds| OffsetDateTime::from_unix_timestamp(seconds).ok()),

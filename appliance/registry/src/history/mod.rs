@@ -1,4 +1,4 @@
-//! The past of the data: the last 10,000 changes of policy, however many other changes there are, within a limit in bytes.
+//! The history of the objects. It has the last 10,000 changes of policy, however many other changes there are, within a limit in bytes.
 //!
 //! ```text
 //!   oldest            compacted               current revision
@@ -6,9 +6,9 @@
 //!        mostly policy           all changes
 //! ```
 //!
-//! Members, addresses and workloads cause more revisions with each node. So [`compaction`] copies changes of policy to the
-//! [`archive`] before it removes them, and [`retention`] decides which stay. [`History`] reads both parts, and finds the changes
-//! of a key in the [`index`]. [`limit`] has the setting and the current size.
+//! Each node causes revisions for its member, its addresses and its workloads, which would soon push the changes of policy out of the
+//! store's history. So [`compaction`] copies changes of policy to the [`archive`] before it removes them, and [`retention`] decides which
+//! stay. [`History`] reads both parts, and finds the changes of a key in the [`index`]. [`limit`] has the setting and the current size.
 
 pub(crate) mod archive;
 pub mod compaction;

@@ -1,4 +1,7 @@
-//! Reads past changes and past states, from the history of the store and from the archive.
+//! Reads past changes and past states. Recent revisions are in the history of the store, and older changes of policy are in the archive.
+//!
+//! A past state is not stored anywhere. [`History::rewind`] calculates it from a later list of records: for each key that has changed
+//! since, it takes the record from before the first of these changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::resume_unwind;
@@ -13,7 +16,7 @@ use super::index::Index;
 use super::retention::{Class, is_ban, is_policy};
 use crate::parallel::{self, MayContinue, in_parts};
 
-/// Reads of many changes that run at the same time. Others wait.
+/// Upper limit for the long reads of the history that run at the same time. Further reads wait.
 const READS_MAX: usize = 2;
 
 /// The past of this member's store. Clones share the index.
@@ -61,7 +64,7 @@ impl History {
         Ok(archive::range(&self.reader)?.start)
     }
 
-    /// Whether only the policy of a revision can be known.
+    /// Whether the store has compacted a revision. The archive can then restore the policy of that revision, but not all other records.
     pub fn is_compacted(&self, revision: Revision) -> bool {
         revision < self.reader.compacted().previous()
     }
@@ -73,7 +76,7 @@ impl History {
         Ok(archive::revisions(&self.reader, &archived).into_iter().chain(recent.map(Revision)).collect())
     }
 
-    /// The same without those that change only bans.
+    /// Like [`History::revisions`], but without the revisions that change only bans.
     pub async fn revisions_without_bans(&self) -> Result<Vec<Revision>, Fatal> {
         let classes = self.classes().await?.into_iter();
         Ok(classes.filter(|(_, class)| *class != Class::Ban).map(|(revision, _)| revision).collect())
@@ -155,7 +158,7 @@ impl History {
         self.rewind(current, vec![prefix], is_wanted, revision).await
     }
 
-    /// The same for a caller that has the list of a `later` revision.
+    /// Like [`History::list_at`], for a caller that already has the records of a later revision in `later`.
     pub async fn rewind(
         &self,
         mut later: Vec<Record>,
@@ -183,7 +186,7 @@ impl History {
         self.on_thread(|history, _| history.index_from(Revision::ZERO).map(drop)).await
     }
 
-    /// Undoes the first change of each key after the revision.
+    /// Turns the records in `later` into those of `revision`, by undoing the first change of each key after that revision.
     fn undo(
         &self,
         later: &[Record],
@@ -193,16 +196,19 @@ impl History {
         may_continue: MayContinue<'_>,
     ) -> Result<Vec<Record>, ListError> {
         let first = revision.next();
-        let check = |known_from: Revision| match first < known_from {
+        let require_history = |known_from: Revision| match first < known_from {
             true => Err(ListError::TooOld { wanted: revision, oldest: known_from.previous() }),
             false => Ok(()),
         };
-        check(self.oldest()?)?;
-        let mut undone: BTreeMap<Revision, BTreeSet<Key>> = BTreeMap::new();
+        require_history(self.oldest()?)?;
+
         // The index is updated after the list was read, so it has each change that the list contains.
         let index = self.index_from(first)?;
         // A compaction may have deleted changes of the archive before the index has read them.
-        check(index.first().max(self.oldest()?))?;
+        require_history(index.first().max(self.oldest()?))?;
+
+        // Find the first change of each key after the revision. The index is sorted by key, and then by revision.
+        let mut undone: BTreeMap<Revision, BTreeSet<Key>> = BTreeMap::new();
         let mut last_key = None;
         for (key, changed) in prefixes.iter().flat_map(|prefix| index.under(prefix)) {
             if *changed >= first && last_key.replace(key) != Some(key) && is_wanted(key) {
@@ -210,6 +216,8 @@ impl History {
             }
         }
         drop(index);
+
+        // Read these changes on several threads, and replace each later record by the one from before its change.
         let undone = Vec::from_iter(undone);
         let read = |(changed, keys): &(Revision, BTreeSet<Key>)| {
             self.records_before(*changed, keys)?
@@ -222,6 +230,7 @@ impl History {
         }) {
             state.extend(part?.into_iter().flatten());
         }
+
         let mut records = Vec::from_iter(state.into_values().flatten());
         // A record is too new if the change that replaced its predecessor was removed.
         let is_missing = |record: &Record| record.value.is_empty() || record.mod_revision > revision;
@@ -229,6 +238,7 @@ impl History {
             let oldest = archive::large_start(&self.reader)?.previous();
             return Err(ListError::Removed { key: missing.key.clone(), wanted: revision, oldest });
         }
+
         // Before the history of bans begins, only those are known that have not changed since.
         records.retain(
             |record| if is_ban(&record.key) { !is_missing(record) } else { !record.value.is_empty() },
@@ -254,6 +264,7 @@ impl History {
         record.as_ref().map(|record| archive::with_value(&self.reader, record)).transpose()
     }
 
+    /// Locks the index, and extends it to cover the revisions from `first` to the current one.
     fn index_from(&self, first: Revision) -> Result<MutexGuard<'_, Index>, Fatal> {
         // The index is valid after each step of an update, so also after a panic.
         let mut index = self.index.lock().unwrap_or_else(PoisonError::into_inner);
@@ -267,6 +278,8 @@ impl History {
         work: impl FnOnce(&History, MayContinue<'_>) -> T + Send + 'static,
     ) -> T {
         let (history, permit) = (self.clone(), self.reads.clone().acquire_owned().await);
+
+        // The thread holds the permit until the work has ended, even if the caller has stopped waiting.
         let read = move |may_continue: MayContinue<'_>| (work(&history, may_continue), permit).0;
         match parallel::while_wanted(read).await.map_err(|error| error.try_into_panic()) {
             Ok(result) => result,

@@ -1,7 +1,8 @@
-//! Decides which changes the archive keeps.
+//! Decides which changes the archive keeps after the store has compacted its history.
 //!
-//! Rewrites of large objects are counted by themselves, and are the first to go when the archive is full. So a block list that
-//! changes every minute does not push other changes out. The same is true for bans.
+//! Each revision has a [`Class`], and each class has its own count of changes that stay. So neither a block list that changes every minute
+//! nor the bans of fail2ban push the edits of users out of the history. When the archive exceeds its size, the bans go first, then the
+//! rewrites of large objects, and the small changes of policy last.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,8 @@ use crate::bans::records::net_in_key;
 pub enum Class {
     /// Policy that is small, new or deleted.
     Policy,
-    /// Only existing lists and large objects of policy. Without such a change, a reader still sees that a version is missing.
+    /// Only rewrites of existing lists and large objects of policy. If such a change is dropped, a reader can still tell that a version of
+    /// the object is missing.
     LargePolicy,
     /// Only bans.
     Ban,
@@ -33,7 +35,7 @@ pub enum Class {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Retained {
     pub(crate) policy: Revision,
-    /// Also for the large values of other changes.
+    /// This also applies to the large values in changes of other classes.
     pub(crate) large: Revision,
     pub(crate) objects: Revision,
     pub(crate) audit: Revision,
@@ -41,12 +43,13 @@ pub(crate) struct Retained {
 }
 
 impl Class {
-    /// `None` for the writes of the archive itself.
+    /// Classifies a revision by the keys that it has changed. `None` for the writes of the archive itself.
     pub fn of(changes: &[KeyChange]) -> Option<Class> {
         let is_large_rewrite = |change: &KeyChange| {
             change.existed
                 && change.value_bytes.is_some_and(|bytes| bytes >= LARGE_VALUE_BYTES || is_list(&change.key))
         };
+
         let mut policy = changes.iter().filter(|change| is_policy(&change.key)).peekable();
         if policy.peek().is_some() {
             Some(if policy.all(is_large_rewrite) { Class::LargePolicy } else { Class::Policy })
@@ -60,10 +63,22 @@ impl Class {
             changes.iter().any(|change| !is_archive(&change.key)).then_some(Class::Internal)
         }
     }
+
+    /// A full archive drops the changes with the lowest importance first.
+    fn importance(self) -> u8 {
+        match self {
+            Class::Ban => 0,
+            Class::LargePolicy | Class::Internal => 1,
+            Class::Object => 2,
+            Class::Audit => 3,
+            Class::Policy => 4,
+        }
+    }
 }
 
 impl Retained {
-    /// The newest changes of each class. Other objects stay as long as the store would keep them without large rewrites and bans.
+    /// Retains the newest `count` changes of each class. `Class::Object` has no count of its own: such a change stays while it is among the
+    /// newest `count` revisions, not counting large rewrites and bans.
     pub(crate) fn newest(classes: &BTreeMap<Revision, Class>, count: usize) -> Retained {
         let first = |counts: fn(Class) -> bool| {
             let mut counted = classes.iter().rev().filter(|(_, class)| counts(**class));
@@ -78,6 +93,7 @@ impl Retained {
         }
     }
 
+    /// Whether the archive keeps a change. No change stays that is older than the oldest retained change of policy.
     pub(crate) fn keeps(self, revision: Revision, class: Class) -> bool {
         revision >= self.policy
             && match class {
@@ -90,20 +106,15 @@ impl Retained {
             }
     }
 
-    /// Retains less if the records, each with its revision and its size, exceed the limit. Small changes of policy go last.
+    /// Retains less, until the records that stay have at most `bytes_max` bytes. Each record is given with its revision, its class and its
+    /// size.
     pub(crate) fn within(self, records: &[(Revision, Class, u64)], bytes_max: u64) -> Retained {
         let mut kept: Vec<_> =
             records.iter().filter(|(revision, class, _)| self.keeps(*revision, *class)).collect();
-        kept.sort_by_key(|(revision, class, _)| {
-            (
-                *class == Class::Policy,
-                *class == Class::Audit,
-                *class == Class::Object,
-                *class != Class::Ban,
-                *revision,
-            )
-        });
-        let (mut retained, mut bytes) = (self, kept.iter().map(|(.., bytes)| bytes).sum::<u64>());
+        kept.sort_by_key(|(revision, class, _)| (class.importance(), *revision));
+
+        let mut retained = self;
+        let mut bytes: u64 = kept.iter().map(|(.., bytes)| bytes).sum();
         for (revision, class, size) in kept {
             if bytes <= bytes_max {
                 break;
@@ -115,7 +126,8 @@ impl Retained {
                 Class::Ban => &mut retained.bans,
                 Class::Policy => &mut retained.policy,
             };
-            (*first, bytes) = (revision.next(), bytes - size);
+            *first = revision.next();
+            bytes -= size;
         }
         retained
     }
@@ -125,7 +137,7 @@ pub(crate) fn is_policy(key: &Key) -> bool {
     object_key(key).is_some_and(|key| Kind::POLICY.contains(&key.kind) && !key.names_ban())
 }
 
-/// A small list that is downloaded often must not push edits out either.
+/// Whether a key is that of a part of an address list. A list counts as large whatever its size, because it may be downloaded often.
 fn is_list(key: &Key) -> bool {
     object_key(key).is_some_and(|key| key.kind == Kind::GlobalNetworkSet && key.name.starts_with(PART_PREFIX))
 }

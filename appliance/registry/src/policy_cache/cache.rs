@@ -1,10 +1,11 @@
-//! Makes all prepared copies of the stored policy. Each starts from a copy that exists, and shares its unchanged objects.
+//! Makes and caches the copies of the stored policy that the evaluator uses. Preparing a policy is expensive, so each new copy starts from
+//! one that exists, and shares its unchanged objects.
 //!
 //! | copy | for | lifetime |
 //! |---|---|---|
 //! | complete | requests and writes | [`KEPT`] after the last request |
-//! | of this host | the records of traffic | while the recorder holds it |
-//! | temporary | a search for denied connections | that search, because every replica answers it |
+//! | of this host | the recorder of traffic | while the recorder holds it |
+//! | temporary | a search for denied connections | only that search, because it also runs on replicas, which have little memory |
 
 use std::sync::{Arc, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -34,9 +35,9 @@ const PREPARE_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) struct PolicyCache {
     /// The complete policy of the last request. It is locked during an update.
     kept: Arc<Mutex<Option<Kept>>>,
-    /// This has its own lock, so that the recorder does not wait for the update of a client.
+    /// Weak references to the copies that exist. They have their own lock, so that the recorder does not wait for the update of a client.
     copies: Arc<std::sync::Mutex<Copies>>,
-    /// What the copies leave out.
+    /// The index of the bans, which the copies leave out.
     pub(crate) bans: Bans,
 }
 
@@ -47,8 +48,9 @@ struct Copies {
     of_host: Weak<CachedPolicy>,
 }
 
+/// The complete policy, and the time at which it is released unless another request uses it.
 struct Kept {
-    prepared: Arc<CachedPolicy>,
+    cached: Arc<CachedPolicy>,
     until: Instant,
 }
 
@@ -60,18 +62,19 @@ impl PolicyCache {
         tokio::spawn(async move { cache.update(kept, &reader).await }).await.map_err(Status::internal)?
     }
 
+    /// Brings the kept policy up to date, and keeps it for another [`KEPT`].
     async fn update(
         &self,
         mut kept: OwnedMutexGuard<Option<Kept>>,
         reader: &Reader,
     ) -> Result<Arc<CachedPolicy>, ApiError> {
-        let prepared = match kept.as_ref().map(|kept| kept.prepared.clone()) {
-            Some(prepared)
-                if prepared.revision == reader.revision()
-                    && !prepared.is_before_restore(reader)
-                    && prepared.policy.is_at(now(reader)) =>
+        let cached = match kept.as_ref().map(|kept| kept.cached.clone()) {
+            Some(cached)
+                if cached.revision == reader.revision()
+                    && !cached.is_before_restore(reader)
+                    && cached.policy.is_at(now(reader)) =>
             {
-                prepared
+                cached
             }
             _ => {
                 let (cache, reader) = (self.clone(), reader.clone());
@@ -79,14 +82,15 @@ impl PolicyCache {
                 Arc::new(read.await.map_err(Status::internal)??)
             }
         };
-        self.copies().complete = Arc::downgrade(&prepared);
-        match kept.replace(Kept { prepared: prepared.clone(), until: Instant::now() + KEPT }) {
+
+        self.copies().complete = Arc::downgrade(&cached);
+        match kept.replace(Kept { cached: cached.clone(), until: Instant::now() + KEPT }) {
             None => {
                 tokio::spawn(release_when_idle(Arc::downgrade(&self.kept)));
             }
-            Some(earlier) => release(earlier.prepared),
+            Some(earlier) => release(earlier.cached),
         }
-        Ok(prepared)
+        Ok(cached)
     }
 
     /// The complete policy at the current revision, which the cache does not keep. The call blocks.
@@ -120,10 +124,10 @@ impl PolicyCache {
         loop {
             raft.until_in_group().await;
             if reader.has_any(&tests)
-                && let Ok(prepared) = self.current(&reader).await
+                && let Ok(cached) = self.current(&reader).await
             {
                 // After an error, the next write does the same, and reports it.
-                let _ = tokio::task::spawn_blocking(move || prepared.policy.prepare_rules()).await;
+                let _ = tokio::task::spawn_blocking(move || cached.policy.prepare_rules()).await;
             }
             tokio::time::sleep(PREPARE_INTERVAL).await;
         }
@@ -131,11 +135,13 @@ impl PolicyCache {
 }
 
 impl Copies {
+    /// The complete copy, or else that of this host, or else an empty one.
     fn largest(&self) -> Arc<CachedPolicy> {
         self.complete.upgrade().or_else(|| self.of_host.upgrade()).unwrap_or_default()
     }
 
-    /// At the same revision this is the complete copy, so that an object which both have decoded is shared again.
+    /// The copy with the highest revision. If both have the same one, this is the complete copy, so that an object which both have decoded
+    /// is shared again.
     fn newest(&self) -> Arc<CachedPolicy> {
         let largest = self.largest();
         match self.of_host.upgrade() {
@@ -146,19 +152,20 @@ impl Copies {
 }
 
 /// Drops a policy. If this frees its memory, which takes some milliseconds, another thread does it, so that no client waits.
-pub fn release(prepared: Arc<CachedPolicy>) {
-    if let Some(last) = Arc::into_inner(prepared) {
+pub fn release(cached: Arc<CachedPolicy>) {
+    if let Some(last) = Arc::into_inner(cached) {
         tokio::task::spawn_blocking(move || drop(last));
     }
 }
 
+/// Drops the kept policy once no request has used it for [`KEPT`], unless it has PolicyTests.
 async fn release_when_idle(cache: Weak<Mutex<Option<Kept>>>) {
     let mut end = Some(Instant::now() + KEPT);
     while let Some(until) = end {
         tokio::time::sleep_until(until).await;
         let Some(cache) = cache.upgrade() else { return };
         let mut kept = cache.lock().await;
-        kept.take_if(|kept| kept.until <= until && policy_tests::count(&kept.prepared.policy) == 0);
+        kept.take_if(|kept| kept.until <= until && policy_tests::count(&kept.cached.policy) == 0);
         end = kept.as_ref().map(|kept| if kept.until > until { kept.until } else { until + KEPT });
     }
 }

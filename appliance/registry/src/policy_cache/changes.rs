@@ -1,4 +1,6 @@
-//! Reads a change that is not stored: from the objects in a request, or from the operations of a write.
+//! Builds [`Changes`], the form in which the evaluator takes a change: each key with its new object, or with `None` for a deletion. The
+//! input is a request, a past revision, a result of the planner, or the operations of a write. Kinds that the evaluator does not read are
+//! left out.
 
 use appliance_analysis::evaluator::Changes;
 use appliance_planner::plan::{ObjectPlan, Operation, Step};
@@ -21,10 +23,12 @@ pub fn of_request(objects: &[Value], deletions: &[TrialDeletion]) -> Result<Chan
         object.validate().map_err(|errors| Status::invalid(key.kind, &key.name, &errors))?;
         changes.insert(key, Some(object));
     }
+
     for deletion in deletions {
         let unknown = || Status::bad_request(format!("spec.delete: there is no kind {:?}", deletion.kind));
         changes.insert(ResourceKey::of_deletion(deletion).ok_or_else(unknown)?, None);
     }
+
     changes.retain(|key, _| kinds().any(|kind| kind == key.kind));
     Ok(changes)
 }

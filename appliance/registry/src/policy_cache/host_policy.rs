@@ -1,7 +1,8 @@
-//! The part of the policy that can allow a connection of this host, at the revision that its kernel enforces.
+//! Reads the part of the policy that can allow a connection of this host, at the revision that its kernel enforces. The recorder of traffic
+//! uses it to find the rule behind a flow.
 //!
-//! It lacks blocks and tests, which allow nothing and can be large, and the policies of other hosts. So the memory of a replica
-//! does not grow with the policies of the cluster.
+//! This part lacks the policies of other hosts. It also lacks blocks and PolicyTests, which allow nothing and can be large. So the memory
+//! of a replica does not grow with the policies of the cluster.
 
 use std::sync::Arc;
 
@@ -25,6 +26,7 @@ pub struct HostScope {
 pub struct HostPolicy {
     /// Later copies share its objects for as long as the caller holds it.
     pub prepared: Arc<CachedPolicy>,
+    /// The staged policies, which the hosts do not enforce.
     pub staged: Vec<AnyResource>,
 }
 
@@ -39,6 +41,7 @@ impl HostPolicy {
         let HostScope { revision, is_excluded } = scope;
         let is_wanted =
             move |key: &Key| !has_owner(key) && !object_key(key).is_some_and(|key| is_excluded(&key));
+
         let restores = reader.restores();
         let known = |key: &Key| base.reusable(key, restores);
         let (current, mut records) = reader.list_again(&prefixes(), &is_wanted, known)?;
@@ -47,15 +50,17 @@ impl HostPolicy {
             let earlier = history.rewind(records.clone(), prefixes(), is_wanted, revision);
             records = Handle::current().block_on(earlier).unwrap_or(records);
         }
+
         records.retain(|record| !stored::is_block(&record.key, &record.value));
         let staged = records.iter().filter_map(decode_staged).collect();
 
-        let mut prepared = CachedPolicy::new(revision, records, base, prepared::now(reader));
-        prepared.restores = restores;
-        Ok(HostPolicy { prepared: Arc::new(prepared), staged })
+        let mut cached = CachedPolicy::new(revision, records, base, prepared::now(reader));
+        cached.restores = restores;
+        Ok(HostPolicy { prepared: Arc::new(cached), staged })
     }
 }
 
+/// The prefixes of the records that a host reads: those of the complete policy without PolicyTests and networks, and the staged policies.
 fn prefixes() -> Vec<Key> {
     let prefix = |kind| Key::from(ResourceKey::prefix(kind, None));
     let mut prefixes = prepared::prefixes();

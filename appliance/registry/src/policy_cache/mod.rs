@@ -1,10 +1,14 @@
-//! The policy of the store in the form that the evaluator needs, also with changes that are not stored.
+//! Caches the stored policy in the form that the evaluator needs. Traces, PolicyTests, impacts and the records of traffic all begin here.
 //!
-//! Traces, PolicyTests, impacts and the records of traffic all begin here. [`prepared`] reads the policy, [`host_policy`] reads
-//! the part for this host, and [`cache`] owns the copies of both. [`changes`] reads a change from a request or a write, and
-//! [`test_runs`] finds the tests that it breaks.
-//! [`set_budget`] refuses a change whose network sets and selectors need too much memory, and [`set_bound`] spares it most
-//! calculations.
+//! | module | job |
+//! |---|---|
+//! | [`prepared`] | reads the policy of one revision, and applies changes that are not stored |
+//! | [`host_policy`] | reads only the part of the policy for this host |
+//! | [`cache`] | owns the copies of both |
+//! | [`changes`] | reads a change from a request or a write |
+//! | [`test_runs`] | finds the PolicyTests that a change breaks |
+//! | [`set_budget`] | refuses a change whose network sets and selectors need too much memory |
+//! | [`set_bound`] | keeps an estimate of that memory, with which most writes need no exact calculation |
 
 pub mod cache;
 pub mod changes;

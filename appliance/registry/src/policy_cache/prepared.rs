@@ -1,4 +1,7 @@
-//! The policy of this member at one revision, and what else decides about packets: addresses and members.
+//! Reads the policy at one revision, together with the members and their addresses, and prepares it for the evaluator.
+//!
+//! A [`CachedPolicy`] holds the [`PreparedPolicy`] and the records from which it was made. The next copy compares its records with these,
+//! so it decodes and prepares only the objects that differ.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -22,11 +25,11 @@ use crate::stored;
 /// The records about the hosts.
 const HOST_PREFIXES: [&str; 3] = [MEMBERS, ADDRESSES, NETWORKS];
 
-/// The policy and its tests, prepared for many questions. The default is an empty store.
+/// The policy and its tests at one revision, with the records behind them. The default is the policy of an empty store.
 #[derive(Default)]
 pub struct CachedPolicy {
     pub revision: Revision,
-    /// Revisions with the same policy share it.
+    /// The input of the evaluator. Revisions with the same policy share it.
     pub policy: Arc<PreparedPolicy>,
     /// The stored objects.
     pub records: Records,
@@ -36,7 +39,8 @@ pub struct CachedPolicy {
     pub(super) restores: u64,
     /// Whether this copy has all objects of its revision and no others. The copy of one host does not.
     is_complete: bool,
-    /// The last change that was tried, and its result. It often becomes the next revision.
+    /// The last change for which the PolicyTests ran, and the policy after it. That change is often stored next, and is then not prepared
+    /// again.
     last_change: Mutex<Option<(Changes, Arc<PreparedPolicy>)>>,
 }
 
@@ -60,7 +64,8 @@ impl CachedPolicy {
         })
     }
 
-    /// The record that this copy has for a key, unless the store has another count of restores by now.
+    /// The record that this copy has for a key. `restores` is the current [`Reader::restores`]: after a snapshot has replaced the store, no
+    /// record of this copy can be reused.
     pub(super) fn reusable(&self, key: &Key, restores: u64) -> Option<&Record> {
         if self.restores != restores {
             return None;
@@ -73,7 +78,8 @@ impl CachedPolicy {
         self.restores != reader.restores()
     }
 
-    /// The current state without a list of all objects. `None` if that is not possible, or if the hosts have changed.
+    /// Calculates the current state from this one and the recent events of the store, which is faster than a list of all objects. `None` if
+    /// that is not possible, or if a record about the hosts has changed.
     fn with_recent_events(&self, reader: &Reader) -> Option<CachedPolicy> {
         let (revision, events) = reader.recent_events(self.revision)?;
         if !self.is_complete
@@ -182,6 +188,7 @@ impl CachedPolicy {
         self.derived(policy, self.records.clone())
     }
 
+    /// A copy at the same revision with another policy. It is not complete, so no later copy starts from it with events alone.
     fn derived(&self, policy: PreparedPolicy, records: Records) -> CachedPolicy {
         CachedPolicy {
             revision: self.revision,
@@ -201,7 +208,7 @@ impl CachedPolicy {
         Arc::new(CachedPolicy { policy: Arc::new(policy), ..self.with_changes(Changes::new()) })
     }
 
-    /// The policy after a write. It is kept for the revision of this write.
+    /// Prepares the policy after a proposed write, and remembers it in case the write is stored.
     pub(crate) fn policy_after(&self, changes: Changes) -> Arc<PreparedPolicy> {
         let policy = Arc::new(self.policy.with_changes(changes.clone()));
         *self.last_change.lock().unwrap_or_else(PoisonError::into_inner) = Some((changes, policy.clone()));
@@ -216,13 +223,14 @@ impl CachedPolicy {
         self.tried(&changes).unwrap_or_else(|| Arc::new(self.policy.with_changes(changes)))
     }
 
-    /// The policy after these changes, if they were the last that were tried.
+    /// The policy that [`CachedPolicy::policy_after`] has remembered, if it was for these changes.
     fn tried(&self, changes: &Changes) -> Option<Arc<PreparedPolicy>> {
         let last = self.last_change.lock().unwrap_or_else(PoisonError::into_inner);
         last.as_ref().filter(|(tried, _)| tried == changes).map(|(_, policy)| policy.clone())
     }
 }
 
+/// The policy with the timed rules and blocks that are in force at `now`.
 fn at_time(policy: Arc<PreparedPolicy>, now: Time) -> Arc<PreparedPolicy> {
     policy.at(now).map_or(policy, Arc::new)
 }
@@ -271,7 +279,7 @@ fn changes(before: &Records, after: &Records, also: Option<Kind>) -> Changes {
     decode_changes(&Vec::from_iter(deleted.chain(written)))
 }
 
-/// An object that cannot be read counts as deleted, because it has no effect on the hosts either.
+/// Decodes changed records on several threads. An unreadable object counts as deleted, because it has no effect on the hosts either.
 fn decode_changes(changed: &[(&ResourceKey, Option<&Record>)]) -> Changes {
     let decode = |&(key, record): &(&ResourceKey, Option<&Record>)| {
         (key.clone(), record.and_then(|record| stored::decode(key, &record.value).ok()))
@@ -281,9 +289,11 @@ fn decode_changes(changed: &[(&ResourceKey, Option<&Record>)]) -> Changes {
     decoded.into_iter().flatten().collect()
 }
 
+/// Decodes the records under [`HOST_PREFIXES`] into the addresses of the hosts, and the members with their networks.
 fn decode_hosts(host_records: &[Record]) -> (ReportedAddresses, Vec<Member>) {
-    let (mut members, mut reported, mut networks) =
-        (Vec::new(), ReportedAddresses::default(), BTreeMap::new());
+    let mut members = Vec::new();
+    let mut reported = ReportedAddresses::default();
+    let mut networks = BTreeMap::new();
     for Record { key, value, .. } in host_records {
         if let Some(node) = reported_addresses::node_of(key) {
             reported.set(node, reported_addresses::decode(key, value));
@@ -293,6 +303,7 @@ fn decode_hosts(host_records: &[Record]) -> (ReportedAddresses, Vec<Member>) {
             members.extend(records::decode::<MemberRecord>(value));
         }
     }
+
     let with_network = |(mut member, stored): (Member, &MemberRecord)| {
         let mut record = networks.remove(&*member.name).unwrap_or_default();
         member.real_interfaces = std::mem::take(&mut record.interfaces);
@@ -303,12 +314,14 @@ fn decode_hosts(host_records: &[Record]) -> (ReportedAddresses, Vec<Member>) {
     (reported, hosts(&members).into_iter().zip(&members).map(with_network).collect())
 }
 
-/// The members, with the connections that their policy cannot close. The addresses of a restricted one are only its claims.
+/// Converts the records of the members for the evaluator, and adds the connections of the cluster, which no policy can close. An address
+/// that a restricted member advertises is only its claim, so it counts only if the member has connected from it.
 fn hosts(members: &[MemberRecord]) -> Vec<Member> {
     let trusted = members.iter().filter(|member| !member.restricted);
     let mut common =
         AlwaysOpen::for_node(BTreeSet::new(), trusted.flat_map(MemberRecord::socket_addresses).collect());
     Arc::make_mut(&mut common.sources).extend(members.iter().flat_map(|member| &member.seen));
+
     let host = |member: &MemberRecord| Member {
         name: member.name.clone(),
         addresses: member

@@ -1,4 +1,10 @@
-//! Follows what each stored object costs, and keeps an upper bound for their sum. With it, few writes need the whole calculation.
+//! Keeps a cheap upper bound for the memory that network sets and their selectors need on a node, so that few writes need the exact
+//! calculation. [`super::set_budget`] refuses the writes that exceed the limits.
+//!
+//! The *cost* is counted in networks. Calculating it exactly means matching every selector with every set. An object's *share* is the most
+//! that this object can add to the cost, and follows from sums alone. The bound is the result of the last exact calculation plus the shares
+//! of all changes since. For example, if that result was 1,500,000 and later writes have shares of 1,000 each, the next 500 writes stay
+//! within the limit without a calculation.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,12 +37,12 @@ const WITH_RULES: [Kind; 5] = [
 const CHECKED_MAX: usize = 256;
 const CHECKED_BYTES_MAX: usize = 4 * 1024;
 
-/// The stored objects, and what the last calculation says about them.
+/// What each stored object contributes to the cost, and the result of the last exact calculation.
 #[derive(Default)]
-pub(super) struct Known {
+pub(super) struct CostBound {
     /// All changes up to this position are included.
     position: Position,
-    /// Those that cost anything.
+    /// The stored objects that contribute to the cost.
     objects: BTreeMap<Key, Arc<SetUse>>,
     totals: Totals,
     /// The sum of the shares of all changes so far. Only its differences matter, so it may wrap.
@@ -46,49 +52,51 @@ pub(super) struct Known {
     checked: BTreeMap<Key, (Vec<u8>, Arc<SetUse>)>,
 }
 
-/// With this, the next writes need no calculation, until their shares together could reach the limit.
+/// The result of an exact calculation, which is the starting point of the bound.
 #[derive(Clone, Copy, Default)]
 struct Calculation {
-    /// An upper bound for `Cost::if_copied` at that time.
+    /// An upper bound for `Cost::if_copied` at the time of the calculation. `if_copied` is never less than the cost that the limit applies
+    /// to.
     if_copied: usize,
-    /// [`Known::added`] at that time.
+    /// [`CostBound::added`] at that time.
     added: usize,
 }
 
-/// The input of a calculation, which runs without the lock of [`Known`].
+/// The input of an exact calculation, which runs without the lock of the [`CostBound`].
 pub(super) struct Proposal {
     /// The costs of the stored objects.
     pub(super) before: Vec<Arc<SetUse>>,
-    /// The same with the change.
+    /// The costs of the objects after the change.
     pub(super) after: Vec<Arc<SetUse>>,
-    /// [`Known::added`] at the start.
+    /// [`CostBound::added`] at the start.
     added: usize,
-    /// What the change can take from the cost.
-    hidden: usize,
+    /// The most by which the change can lower the cost.
+    saving: usize,
 }
 
-impl Known {
-    /// Whether [`Known::update`] has at most this many bytes to decode.
+impl CostBound {
+    /// Whether [`CostBound::update`] has at most this many bytes to decode.
     pub(super) fn has_few_changes(&self, reader: &Reader, bytes_max: usize) -> bool {
         !self.position.is_before_restore(reader) && reader.has_few_changes(self.position.revision, bytes_max)
     }
 
+    /// Collects the input for an exact calculation of these changes.
     pub(super) fn propose(&self, changes: Vec<(Key, Arc<SetUse>)>) -> Proposal {
-        let hidden = self.hidden_by(&changes);
+        let saving = self.saving_of(&changes);
         let mut after = self.objects.clone();
         after.extend(changes);
         Proposal {
             before: self.objects.values().cloned().collect(),
             after: after.into_values().collect(),
             added: self.added,
-            hidden,
+            saving,
         }
     }
 
     /// Keeps the cost of a proposal as the bound for the next writes.
     pub(super) fn remember(&mut self, proposal: &Proposal, cost: &Cost) {
         // The change may never be stored, so the bound must also hold without it.
-        let if_copied = cost.if_copied.saturating_add(proposal.hidden);
+        let if_copied = cost.if_copied.saturating_add(proposal.saving);
         self.last_calculation = Calculation { if_copied, added: proposal.added };
     }
 
@@ -98,24 +106,27 @@ impl Known {
         self.last_calculation.added
     }
 
-    /// Decides from the totals and the last calculation. That is enough for nearly all writes, so their cost does not depend on the number of objects.
+    /// Whether the bound alone shows that these changes stay within the limits, or that they leave the cost as it is. That is true for
+    /// nearly all writes, so their time does not depend on the number of objects.
     pub(super) fn surely_fits(&self, changes: &[(Key, Arc<SetUse>)]) -> bool {
         let totals =
             changes.iter().fold(self.totals, |totals, (key, new)| totals.replace(self.cost(key), new));
         let is_same = changes.iter().all(|(key, new)| **new == *self.cost(key).unwrap_or(&SetUse::default()));
+
         let Calculation { if_copied, added } = self.last_calculation;
         let new = changes
             .iter()
             .map(|(key, new)| self.share_of_change(totals, key, new))
             .fold(0, usize::saturating_add);
         let if_copied = if_copied.saturating_add(self.added.wrapping_sub(added)).saturating_add(new);
+
         is_same
             || (totals.networks <= NETWORKS_MAX
                 && totals.overhead_at_most().min(if_copied) <= SELECTOR_COST_MAX)
     }
 
-    /// What a change can take from the cost: with the objects that it replaces, and with labels of profiles that end matches.
-    fn hidden_by(&self, changes: &[(Key, Arc<SetUse>)]) -> usize {
+    /// The most by which a change can lower the cost: it removes the objects that it replaces, and new labels of a profile can end matches.
+    fn saving_of(&self, changes: &[(Key, Arc<SetUse>)]) -> usize {
         let with_both = changes.iter().fold(self.totals, |totals, (_, new)| totals.replace(None, new));
         let replaced = changes.iter().filter_map(|(key, _)| self.cost(key));
         let profiles = changes.iter().map(|(_, new)| new.as_ref()).filter(|new| new.is_profile());
@@ -158,6 +169,7 @@ impl Known {
         }
     }
 
+    /// The cost of a stored value. It is decoded only if [`CostBound::remember_checked`] has not seen it.
     fn cost_of_stored(&mut self, key: &Key, value: &[u8]) -> SetUse {
         let checked = self.checked.remove(key).filter(|(checked, _)| checked == value);
         let known = checked.and_then(|(_, cost)| Arc::into_inner(cost));
@@ -165,6 +177,7 @@ impl Known {
         known.or_else(|| Some(decode(&object_key(key)?, value))).unwrap_or_default()
     }
 
+    /// Records the new cost of a stored object, and raises the bound by its share.
     pub(super) fn set(&mut self, key: Key, cost: SetUse) {
         self.totals = self.totals.replace(self.cost(&key), &cost);
         self.added = self.added.wrapping_add(self.share_of_change(self.totals, &key, &cost));
@@ -176,11 +189,12 @@ impl Known {
     }
 }
 
+/// The sum of the shares of these objects.
 fn shares<'a>(totals: Totals, objects: impl Iterator<Item = &'a SetUse>) -> usize {
     objects.map(|object| totals.share_at_most(object)).fold(0, usize::saturating_add)
 }
 
-/// An object that cannot be read has no effect on the hosts either.
+/// What a stored value contributes to the cost. An unreadable object contributes nothing, because it has no effect on the hosts.
 pub(super) fn decode(key: &ResourceKey, value: &[u8]) -> SetUse {
     stored::decode(key, value).map(|object| SetUse::of(&object)).unwrap_or_default()
 }
@@ -218,7 +232,7 @@ pub(super) mod tests {
     #[tokio::test]
     async fn followed_totals_are_those_of_a_new_list() {
         let node = TestRegistry::start().await;
-        let (reader, mut followed) = (node.registry.reader(), Known::default());
+        let (reader, mut followed) = (node.registry.reader(), CostBound::default());
         for (name, networks, all) in [("a", 3, 3), ("b", 2, 5), ("a", 1, 3)] {
             let nets: Vec<String> = (0..networks).map(|number| format!("10.0.0.{number}/32")).collect();
             node.put("GlobalNetworkSet", name, json!({"nets": nets})).await;
@@ -228,7 +242,7 @@ pub(super) mod tests {
                 costly_policy("GlobalNetworkPolicy", networks)["spec"].clone(),
             )
             .await;
-            let mut listed = Known::default();
+            let mut listed = CostBound::default();
             followed
                 .update(reader, &Bans::default())
                 .and_then(|()| listed.update(reader, &Bans::default()))
@@ -242,7 +256,7 @@ pub(super) mod tests {
     #[tokio::test]
     async fn update_does_not_look_at_unchanged_objects() {
         let node = TestRegistry::start().await;
-        let (reader, mut known) = (node.registry.reader(), Known::default());
+        let (reader, mut known) = (node.registry.reader(), CostBound::default());
         node.put("GlobalNetworkSet", "a", json!({})).await;
         known.update(reader, &Bans::default()).unwrap();
         // A list would find it again.
@@ -255,7 +269,7 @@ pub(super) mod tests {
 
     #[test]
     fn bound_between_calculations_is_never_too_low() {
-        let mut known = Known::default();
+        let mut known = CostBound::default();
         for number in 0..60 {
             let cost = match number % 3 {
                 0 => Arc::into_inner(set(number % 4, 50 * number)).unwrap(),
@@ -278,7 +292,7 @@ pub(super) mod tests {
         let [set, policy, profile] =
             [in_namespace, with_role("GlobalNetworkPolicy", "p", &without_label), profile]
                 .map(|object| SetUse::of(&AnyResource::from_value(object, Unknown::Refuse).unwrap()));
-        let mut known = Known::default();
+        let mut known = CostBound::default();
         known.set("/set".into(), set);
         known.set("/policy".into(), policy);
         let profile = Arc::new(profile);
@@ -286,6 +300,6 @@ pub(super) mod tests {
         let tried = [&stored[..], &[Arc::clone(&profile)]].concat();
         let [stored, tried] = [stored, tried].map(|objects| set_cost::cost(&objects, &|| true).if_copied);
         assert_eq!((stored, tried), (2, 0));
-        assert!(known.hidden_by(&[("/profile".into(), profile)]) >= stored);
+        assert!(known.saving_of(&[("/profile".into(), profile)]) >= stored);
     }
 }

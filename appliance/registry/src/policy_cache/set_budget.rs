@@ -1,6 +1,8 @@
 //! Refuses a change after which the network sets and their selectors would need too much memory on a node.
 //!
-//! A cluster that is beyond a limit already can make every change that does not raise the cost.
+//! That memory is the *cost*, which is counted in networks. Most writes pass with the cheap upper bound of a [`CostBound`]. Only a write
+//! that may exceed a limit needs the exact calculation, which runs on another thread. A cluster that is beyond a limit already can make
+//! every change that does not raise the cost.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,19 +13,19 @@ use appliance_dataplane::policy::set_cost::{self, Cost, SetUse, Totals};
 use appliance_resources::{AnyResource, ResourceKey, Status};
 use appliance_storage::{Fatal, Key, Op, Reader};
 
-use super::set_bound::{Known, NETWORKS_MAX, SELECTOR_COST_MAX, SETS, decode, has_cost, object_key};
+use super::set_bound::{CostBound, NETWORKS_MAX, SELECTOR_COST_MAX, SETS, decode, has_cost, object_key};
 use crate::bans::Bans;
 use crate::error::ApiError;
 use crate::parallel::{self, MayContinue};
 use crate::stored;
 
-/// Decoding so many bytes takes about a millisecond.
+/// Up to this size, a check decodes objects on the thread of the request. That takes about a millisecond.
 const SMALL_BYTES: usize = 64 * 1024;
 
 /// What each stored object costs, so that a check decodes only those that have changed. Clones share it.
 #[derive(Clone)]
 pub(crate) struct SetBudget {
-    known: Arc<Mutex<Known>>,
+    bound: Arc<Mutex<CostBound>>,
     bans: Bans,
 }
 
@@ -36,7 +38,7 @@ enum Changed {
 
 impl SetBudget {
     pub(crate) fn new(bans: Bans) -> SetBudget {
-        SetBudget { known: Arc::default(), bans }
+        SetBudget { bound: Arc::default(), bans }
     }
 
     /// Checks the operations of a write.
@@ -67,56 +69,62 @@ impl SetBudget {
         if !has_sets || changes.values().all(|changed| matches!(changed, Changed::Deleted)) {
             return Ok(());
         }
+
         let is_small = changes.values().map(Changed::bytes).sum::<usize>() <= SMALL_BYTES;
         if is_small && self.fits_at_once(reader, &changes)? {
             return Ok(());
         }
+
         let (budget, reader) = (self.clone(), reader.clone());
         parallel::calculate(move |may_continue| budget.check_blocking(&reader, costs(&changes), may_continue))
             .await?
     }
 
+    /// Checks with the bound, and if that is not enough, with the exact calculation. The result of that calculation becomes the new bound.
     fn check_blocking(
         &self,
         reader: &Reader,
         changes: Vec<(Key, Arc<SetUse>)>,
         may_continue: MayContinue<'_>,
     ) -> Result<(), ApiError> {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        known.update(reader, &self.bans)?;
-        if known.surely_fits(&changes) {
+        let mut bound = self.bound.lock().unwrap_or_else(PoisonError::into_inner);
+        bound.update(reader, &self.bans)?;
+        if bound.surely_fits(&changes) {
             return Ok(());
         }
-        let proposal = known.propose(changes);
-        drop(known);
+
+        let proposal = bound.propose(changes);
+        drop(bound);
         check_networks(&proposal.before, &proposal.after).map_err(Status::bad_request)?;
         let cost =
             check_selectors(&proposal.before, &proposal.after, may_continue).map_err(Status::bad_request)?;
+
         if !may_continue() {
             // The calculation has ended early, so its result is too low to keep.
             return Ok(());
         }
         if let Some(cost) = cost {
-            self.known.lock().unwrap_or_else(PoisonError::into_inner).remember(&proposal, &cost);
+            self.bound.lock().unwrap_or_else(PoisonError::into_inner).remember(&proposal, &cost);
         }
         Ok(())
     }
 
-    /// Checks on this thread, if no other check runs and there is little to decode. The switch to another thread would cost more.
+    /// Whether the bound shows at once that the changes fit, which saves the switch to another thread. Also false if another check runs, or
+    /// if there is much to decode.
     fn fits_at_once(&self, reader: &Reader, changes: &BTreeMap<ResourceKey, Changed>) -> Result<bool, Fatal> {
-        let Ok(mut known) = self.known.try_lock() else { return Ok(false) };
-        if !known.has_few_changes(reader, SMALL_BYTES) {
+        let Ok(mut bound) = self.bound.try_lock() else { return Ok(false) };
+        if !bound.has_few_changes(reader, SMALL_BYTES) {
             return Ok(false);
         }
-        known.update(reader, &self.bans)?;
+        bound.update(reader, &self.bans)?;
 
         let costs = costs(changes);
         for ((key, cost), changed) in costs.iter().zip(changes.values()) {
             if let Changed::Encoded(value) = changed {
-                known.remember_checked(key, value, cost);
+                bound.remember_checked(key, value, cost);
             }
         }
-        Ok(known.surely_fits(&costs))
+        Ok(bound.surely_fits(&costs))
     }
 }
 
@@ -138,6 +146,7 @@ fn costs(changes: &BTreeMap<ResourceKey, Changed>) -> Vec<(Key, Arc<SetUse>)> {
     changes.iter().map(cost).collect()
 }
 
+/// Refuses a change that raises the number of networks in all sets beyond its limit.
 fn check_networks(before: &[Arc<SetUse>], after: &[Arc<SetUse>]) -> Result<(), String> {
     let networks = Totals::of(after).networks;
     if networks > NETWORKS_MAX && networks > Totals::of(before).networks {
@@ -149,7 +158,7 @@ fn check_networks(before: &[Arc<SetUse>], after: &[Arc<SetUse>]) -> Result<(), S
     Ok(())
 }
 
-/// Returns the cost after the change, if it had to be calculated.
+/// Refuses a change that raises the cost of the selectors beyond its limit. Returns the cost after the change, if it had to be calculated.
 fn check_selectors(
     before: &[Arc<SetUse>],
     after: &[Arc<SetUse>],
@@ -158,6 +167,7 @@ fn check_selectors(
     if Totals::of(after).overhead_at_most() <= SELECTOR_COST_MAX {
         return Ok(None);
     }
+
     let cost = set_cost::cost(after, may_continue);
     let overhead = cost.overhead;
     if overhead > SELECTOR_COST_MAX && overhead > set_cost::cost(before, may_continue).overhead {
@@ -200,9 +210,9 @@ mod tests {
                     .check(reader, [(key.clone(), Changed::Decoded(Arc::clone(&cost)))].into())
                     .await
                     .unwrap();
-                let mut known = budget.known.lock().unwrap();
-                known.set(Key::from(key.path()), Arc::into_inner(cost).unwrap());
-                calculations.insert(known.added_at_last_calculation());
+                let mut bound = budget.bound.lock().unwrap();
+                bound.set(Key::from(key.path()), Arc::into_inner(cost).unwrap());
+                calculations.insert(bound.added_at_last_calculation());
             }
         }
         assert!((2..10).contains(&calculations.len()), "{calculations:?}");
@@ -212,7 +222,7 @@ mod tests {
     async fn written_set_is_decoded_once_for_its_cost() {
         let node = TestRegistry::start().await;
         let budget = SetBudget::new(Bans::default());
-        budget.known.lock().unwrap().update(node.registry.reader(), &budget.bans).unwrap();
+        budget.bound.lock().unwrap().update(node.registry.reader(), &budget.bans).unwrap();
         let decoded_before = stored::DECODED.get();
 
         for number in 0..10 {
@@ -224,7 +234,7 @@ mod tests {
         }
 
         assert_eq!(stored::DECODED.get() - decoded_before, 10);
-        let stored = budget.known.lock().unwrap().propose(Vec::new()).before;
+        let stored = budget.bound.lock().unwrap().propose(Vec::new()).before;
         assert_eq!(Totals::of(&stored).networks, 9);
     }
 

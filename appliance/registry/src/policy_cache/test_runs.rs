@@ -1,7 +1,8 @@
-//! Runs the PolicyTests for a change on threads of their own.
+//! Runs the PolicyTests for a proposed change on threads of their own, and reports the cases that the change breaks.
 //!
-//! A run can take longer than a request should wait. It then continues, and the repeated request finds its result. It ends when the
-//! client stops repeating the request. Only a few runs may be so long, and they never keep a short one from starting.
+//! A run can take longer than a request should wait. The client is then told to repeat its request, while the run continues. The repeated
+//! request has the same change, so it finds the run and its result. A run ends early if the client stops repeating the request. Only a few
+//! long runs are allowed at once, so that a short one can always start.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
@@ -24,7 +25,8 @@ const WAIT_MAX: Duration = Duration::from_millis(500);
 /// A run ends if no request has asked for it for this time. Clients are told to repeat the request after one second.
 const ABANDONED_AFTER: Duration = Duration::from_secs(5);
 
-/// Upper limit for the runs that take longer than [`WAIT_MAX`]. Others end then, and begin again with the repeated request.
+/// Upper limit for the runs that take longer than [`WAIT_MAX`]. A further run ends after that time, and begins again with the repeated
+/// request.
 const LONG_RUNS_MAX: usize = 2;
 
 /// Upper limit for all runs in progress.
@@ -43,6 +45,7 @@ pub(crate) struct TestRuns {
 
 #[derive(Clone)]
 struct Run {
+    /// The policy before the change.
     policy: Weak<PreparedPolicy>,
     /// The hash of the change.
     change: [u8; 32],
@@ -72,6 +75,7 @@ impl TestRuns {
         .await
     }
 
+    /// Waits up to [`WAIT_MAX`] for the run of this change, which it starts if necessary.
     async fn result(
         &self,
         policy: &Arc<PreparedPolicy>,
@@ -90,13 +94,15 @@ impl TestRuns {
 
     fn find_or_start(&self, policy: &Arc<PreparedPolicy>, change: [u8; 32], work: impl Work) -> Run {
         let mut runs = self.runs.lock().unwrap_or_else(PoisonError::into_inner);
-        // A run stops when its result has no receiver.
+
+        // Forget the runs for an earlier policy, and those that were abandoned. Dropping the last receiver of a result stops its run.
         runs.retain(|run| {
             run.policy.as_ptr() == Arc::as_ptr(policy) && (run.is_running() || run.result.borrow().is_some())
         });
         if let Some(run) = runs.iter().find(|run| run.change == change) {
             return run.clone();
         }
+
         if runs.len() >= RESULTS_MAX {
             runs.retain(Run::is_running);
         }
@@ -118,6 +124,7 @@ impl TestRuns {
             let Ok(_long) = self.long.try_acquire() else { return };
             while timeout(ABANDONED_AFTER, asked.notified()).await.is_ok() {}
         };
+
         tokio::select! {
             result = calculation => drop(sender.send_replace(Some(result))),
             () = is_wanted => {}
@@ -144,7 +151,8 @@ impl Run {
     }
 }
 
-/// The hash has only what decides about packets, because a repeated request gives its objects another uid and time.
+/// Identifies a change across repeated requests. It hashes only the fields that decide about packets, because a repeated request gives its
+/// objects another uid and time.
 fn hash(changes: &Changes) -> [u8; 32] {
     let mut hasher = Sha256::new();
     for (key, object) in changes {

@@ -1,6 +1,7 @@
-//! Keeps the objects that the warnings have decoded. Otherwise each of many writes would decode the objects of all earlier ones.
+//! Caches the stored objects that the warnings have decoded. Otherwise each of many writes would decode the objects of all earlier ones.
 //!
-//! Network sets also have an index by label, because a file can have thousands of policies that each select a set of their own.
+//! Each use first notes which keys have changed, and decodes these objects only if their kind does not exceed the caller's limit. Network
+//! sets also have an index by label, because a file can have thousands of policies that each select a set of their own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
@@ -14,12 +15,12 @@ use super::labelled::Metadata;
 use crate::bans::records::has_owner;
 use crate::changed_keys::{Position, changed_keys};
 
-/// The kinds with an index.
+/// The kinds that have an index by label.
 pub(super) const SETS: [Kind; 2] = [Kind::GlobalNetworkSet, Kind::NetworkSet];
 
-/// The stored objects of some kinds, without bans. Clones share them.
+/// The stored objects of some kinds, without bans. `T` has the fields that the warnings need. Clones share the cache.
 #[derive(Clone, Default)]
-pub(crate) struct Decoded<T>(Arc<Mutex<BTreeMap<Kind, OfKind<T>>>>);
+pub(crate) struct ObjectCache<T>(Arc<Mutex<BTreeMap<Kind, OfKind<T>>>>);
 
 #[derive(Default)]
 struct OfKind<T> {
@@ -27,13 +28,14 @@ struct OfKind<T> {
     position: Position,
     /// `None` for an object that is unread or unreadable.
     objects: BTreeMap<Key, Option<Arc<T>>>,
+    /// The keys of the objects that have changed, and are not decoded yet.
     unread: BTreeSet<Key>,
     /// The keys by the hash of a label and its value, which needs less memory than the two texts.
     by_label: BTreeSet<(u64, Key)>,
     hasher: RandomState,
 }
 
-impl<T: AsRef<Metadata> + Default + DeserializeOwned> Decoded<T> {
+impl<T: AsRef<Metadata> + Default + DeserializeOwned> ObjectCache<T> {
     /// The readable objects of a kind in the order of their keys. `None` if there are more than `max`, or after an error of the store.
     pub(super) fn all(&self, reader: &Reader, kind: Kind, max: usize) -> Option<Vec<(Key, Arc<T>)>> {
         self.with_current(reader, kind, max, |known| {
@@ -63,6 +65,8 @@ impl<T: AsRef<Metadata> + Default + DeserializeOwned> Decoded<T> {
         self.with_current(reader, kind, max, search).unwrap_or(false)
     }
 
+    /// Brings the objects of a kind up to date, and calls `read` with them. `None` if there are more than `max`, or after an error of the
+    /// store.
     fn with_current<R>(
         &self,
         reader: &Reader,
@@ -85,6 +89,7 @@ impl<T: AsRef<Metadata> + Default + DeserializeOwned> Decoded<T> {
 }
 
 impl<T: AsRef<Metadata> + DeserializeOwned> OfKind<T> {
+    /// Drops the objects that have changed in the store, and marks those that still exist as unread.
     fn note_changes(&mut self, reader: &Reader, kind: Kind) {
         let (position, keys) = changed_keys(reader, &[kind], self.position, self.objects.keys());
 
@@ -105,7 +110,7 @@ impl<T: AsRef<Metadata> + DeserializeOwned> OfKind<T> {
         self.position = position;
     }
 
-    /// `None` after an error of the store.
+    /// Decodes the unread objects. `None` after an error of the store.
     fn read_unread(&mut self, reader: &Reader, kind: Kind) -> Option<()> {
         while let Some(key) = self.unread.first().cloned() {
             let object = reader.get(&key).ok()?.and_then(|record| decode::<T>(&record.value));

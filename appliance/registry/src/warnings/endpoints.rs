@@ -1,4 +1,5 @@
-//! HostEndpoints that have no effect, or that use a profile that does not exist.
+//! Warns of HostEndpoints that will not do what their author expects: a setting makes the host ignore their interface, another endpoint has
+//! the same interface, they take an interface out of `protect`, or their profile does not exist.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +16,8 @@ use super::{Written, subject};
 
 type Endpoint = (ResourceKey, Arc<Labelled>);
 
-/// The first workload endpoint of the cluster closes the interfaces of all workloads without one.
+/// Warns if a write creates the first WorkloadEndpoints of the cluster. All hosts then close the interfaces of workloads without an
+/// endpoint.
 pub(super) fn first_workload(objects: &Objects<'_>, written: &Written<'_>) -> Option<String> {
     let endpoints = written.of_kind(Kind::WorkloadEndpoint);
     let exists = |key: &&ResourceKey| objects.get::<Labelled>(key).is_some();
@@ -28,6 +30,7 @@ pub(super) fn first_workload(objects: &Objects<'_>, written: &Written<'_>) -> Op
     })
 }
 
+/// The warnings about the written HostEndpoints. If the write has settings for interfaces, all HostEndpoints are checked against them.
 pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>) -> Vec<Message> {
     let sets_interfaces = |key: &ResourceKey| {
         let configuration: Option<FelixConfiguration> = objects.get(key);
@@ -39,6 +42,7 @@ pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>) -> Vec<Message
     if !all_can_change && written.of_kind(Kind::HostEndpoint).next().is_none() {
         return Vec::new();
     }
+
     let Some(mut all) = objects.labelled(Kind::HostEndpoint, OBJECTS_MAX) else { return Vec::new() };
     if !all_can_change {
         // An endpoint affects only the others of its host.
@@ -50,6 +54,7 @@ pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>) -> Vec<Message
         .into_iter()
         .map(|endpoint| (ResourceKey::global(Kind::HostEndpoint, &endpoint.metadata.name), endpoint))
         .collect();
+
     let (new, old): (Vec<_>, Vec<_>) = all.iter().partition(|(key, _)| written.contains(key));
     let mut warnings = ignored(objects, new.iter().chain(old.iter().filter(|_| all_can_change)).copied());
     warnings.extend(duplicates(&all, written));
@@ -58,7 +63,7 @@ pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>) -> Vec<Message
     warnings
 }
 
-/// Endpoints for an interface to which no endpoint applies, by a setting.
+/// Warns of endpoints for an interface that the FelixConfiguration excludes, or marks as that of a workload.
 fn ignored<'a>(objects: &Objects<'_>, endpoints: impl Iterator<Item = &'a Endpoint>) -> Vec<Message> {
     let mut hosts = HostSettings::new(objects);
     let mut found: BTreeMap<(&str, &str), Vec<&ResourceKey>> = BTreeMap::new();
@@ -67,7 +72,7 @@ fn ignored<'a>(objects: &Objects<'_>, endpoints: impl Iterator<Item = &'a Endpoi
         if matches!(interface, "" | ANY_INTERFACE) {
             continue;
         }
-        let Some(node) = hosts.of(node) else { continue };
+        let Some(node) = hosts.settings_of(node) else { continue };
         let is_workload = node.settings.workload_prefixes.iter().any(|prefix| interface.starts_with(prefix));
         if node.exclude.contains(interface) {
             found.entry((interface, "interfaceExclude contains it")).or_default().push(key);
@@ -78,6 +83,7 @@ fn ignored<'a>(objects: &Objects<'_>, endpoints: impl Iterator<Item = &'a Endpoi
                 .push(key);
         }
     }
+
     let warning = |((interface, why), keys): (_, Vec<&ResourceKey>)| {
         let subject = subject(&keys, "has", "have");
         subject.then(format!(" no effect, and {interface} is open: the FelixConfiguration setting {why}"))
@@ -97,8 +103,8 @@ impl<'a> HostSettings<'a> {
         HostSettings { objects, configurations: OnceCell::new(), hosts: BTreeMap::new() }
     }
 
-    /// `None` if the configurations cannot be read.
-    pub(crate) fn of(&mut self, node: &str) -> Option<&NodeSettings> {
+    /// The settings in force on a host. `None` if the configurations cannot be read.
+    pub(crate) fn settings_of(&mut self, node: &str) -> Option<&NodeSettings> {
         let all = self.configurations.get_or_init(|| self.objects.all(Kind::FelixConfiguration)).as_ref()?;
         Some(self.hosts.entry(node.to_owned()).or_insert_with(|| {
             let object: Option<Labelled> = self.objects.get(&ResourceKey::global(Kind::Node, node));
@@ -110,8 +116,9 @@ impl<'a> HostSettings<'a> {
     }
 }
 
-/// Several endpoints for one interface. The one with the smallest name applies.
+/// Warns of several endpoints for one interface, of which only the one with the smallest name applies.
 fn duplicates(all: &[Endpoint], written: &Written<'_>) -> Vec<Message> {
+    // An endpoint names its interface by name or by address, so group the endpoints of each host by both.
     let mut by_interface: BTreeMap<(&str, &str), Vec<&Endpoint>> = BTreeMap::new();
     for entry in all {
         let spec = &entry.1.spec;
@@ -122,6 +129,7 @@ fn duplicates(all: &[Endpoint], written: &Written<'_>) -> Vec<Message> {
             by_interface.entry((&spec.node, place)).or_default().push(entry);
         }
     }
+
     let mut pairs = BTreeSet::new();
     for ((node, place), endpoints) in by_interface {
         // Two interfaces can have the same address. An endpoint without an interface name applies to both.
@@ -136,6 +144,7 @@ fn duplicates(all: &[Endpoint], written: &Written<'_>) -> Vec<Message> {
             }
         }
     }
+
     let warning = |(key, first, node, place)| {
         let place = if place == ANY_INTERFACE { "all interfaces" } else { place };
         let text = format!(
@@ -146,7 +155,8 @@ fn duplicates(all: &[Endpoint], written: &Written<'_>) -> Vec<Message> {
     pairs.into_iter().map(warning).collect()
 }
 
-/// An interface has one endpoint, so an endpoint of its own takes it out of `protect`.
+/// Warns of a new endpoint for one interface of a protected host. An interface has only one endpoint, so the rules of `protect` stop
+/// applying there.
 fn outside_protection(all: &[Endpoint], new: &[&Endpoint]) -> Vec<Message> {
     let protected = all.iter().filter(|(_, endpoint)| endpoint.metadata.labels.contains_key(PROTECTED));
     let protected: BTreeSet<&String> = protected.map(|(_, endpoint)| &endpoint.spec.node).collect();
@@ -167,6 +177,7 @@ fn outside_protection(all: &[Endpoint], new: &[&Endpoint]) -> Vec<Message> {
     warnings
 }
 
+/// Warns of endpoints that use a profile that does not exist.
 fn missing_profiles(objects: &Objects<'_>, endpoints: &[&Endpoint]) -> Vec<Message> {
     let mut users: BTreeMap<&str, Vec<&ResourceKey>> = BTreeMap::new();
     for (key, endpoint) in endpoints {
@@ -174,11 +185,13 @@ fn missing_profiles(objects: &Objects<'_>, endpoints: &[&Endpoint]) -> Vec<Messa
             users.entry(profile).or_default().push(key);
         }
     }
+
     let is_missing = |name: &str| {
         let profile: Option<Labelled> = objects.get(&ResourceKey::global(Kind::Profile, name));
         name != DEFAULT_ALLOW_PROFILE && profile.is_none()
     };
     users.retain(|profile, _| is_missing(profile));
+
     let warning = |(profile, keys): (&str, Vec<&ResourceKey>)| {
         let subject = subject(&keys, "uses", "use");
         subject

@@ -1,4 +1,5 @@
-//! Settings that lock the administrator out or open hosts, and objects that apply to no host.
+//! Warns of a written FelixConfiguration that applies to no host, that can lock the administrator out because its failsafe ports do not
+//! keep SSH open, or that makes hosts accept all IPv6 packets.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +20,7 @@ pub struct SshPorts<'a> {
     pub ports: Vec<u16>,
 }
 
-pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>, own: &SshPorts<'_>) -> Vec<Message> {
+pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>, this_host: &SshPorts<'_>) -> Vec<Message> {
     let mut warnings = Vec::new();
     for key in written.of_kind(Kind::FelixConfiguration) {
         let Some(stored) = objects.get::<FelixConfiguration>(key) else { continue };
@@ -38,17 +39,21 @@ pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>, own: &SshPorts
         warnings.extend(
             host.map(|name| warning("", format!("{key} applies to no host: there is no host {name}"))),
         );
-        let is_known = !is_for_other_node(&key.name, own.node) && !own.ports.is_empty();
+
+        // Only the SSH ports of this host are known for certain. For another host, guess them.
+        let is_known = !is_for_other_node(&key.name, this_host.node) && !this_host.ports.is_empty();
         let ssh_ports = match spec.failsafe_inbound_host_ports.as_deref() {
-            _ if is_known => own.ports.clone(),
-            // The host itself has named its port.
+            _ if is_known => this_host.ports.clone(),
+
+            // `protect` has written these settings, with the SSH port that the host has named as the first failsafe port.
             Some([first, ..]) if metadata.annotations.contains_key(protection::ADDED) => vec![first.port],
             _ => vec![protection::SSH_PORT],
         };
-        // One open port is enough for a login.
-        let own_ssh = Ssh::of(&stored);
-        match key.name.strip_prefix(NODE_PREFIX).filter(|_| is_as_protect_wrote_it(spec, &own_ssh)) {
-            Some(host) if ssh_ports.iter().all(|port| !own_ssh.ports.contains(port)) => {
+
+        // One open port is enough for a login, so warn only if none stays open.
+        let protected_ssh = Ssh::of(&stored);
+        match key.name.strip_prefix(NODE_PREFIX).filter(|_| is_as_protect_wrote_it(spec, &protected_ssh)) {
+            Some(host) if ssh_ports.iter().all(|port| !protected_ssh.ports.contains(port)) => {
                 warnings.extend(ssh_ports.iter().map(|port| {
                     format!(
                         "SSH of {host} listens on port {port}, which this does not keep open, so it can lock you out. Name that port with \
@@ -58,7 +63,8 @@ pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>, own: &SshPorts
             }
             Some(_) => {}
             None => {
-                let problems: Option<Vec<String>> = ssh_ports.iter().map(|port| ssh(spec, *port)).collect();
+                let problems: Option<Vec<String>> =
+                    ssh_ports.iter().map(|port| ssh_restriction(spec, *port)).collect();
                 warnings.extend(problems.into_iter().flatten().map(|problem| {
                     let text =
                         format!("{key}: {problem}, so a policy can close SSH and lock you out of your hosts");
@@ -66,6 +72,7 @@ pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>, own: &SshPorts
                 }));
             }
         }
+
         if spec.ipv6_support == Some(false) {
             let text = format!("{key}: ipv6Support is false, so hosts accept all IPv6 packets");
             warnings.push(warning("spec.ipv6Support", text));
@@ -74,8 +81,8 @@ pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>, own: &SshPorts
     warnings
 }
 
-/// Whether the failsafe ports admit the clients that `protect` has named. Its author has restricted SSH on purpose, and the check of the
-/// operator's own login has a warning of its own.
+/// Whether the failsafe ports still admit all SSH ports and clients that `protect` has named. A restriction of SSH is then on purpose, and
+/// needs no warning here. Another check warns if it excludes the operator's own login.
 fn is_as_protect_wrote_it(spec: &FelixConfigurationSpec, ssh: &Ssh) -> bool {
     let failsafes = spec.failsafe_inbound_host_ports.as_deref().unwrap_or_default();
     let admitted = BTreeSet::from_iter(
@@ -89,8 +96,8 @@ fn is_as_protect_wrote_it(spec: &FelixConfigurationSpec, ssh: &Ssh) -> bool {
     !ssh.ports.is_empty() && ssh.ports.iter().all(is_open)
 }
 
-/// How the failsafe ports restrict SSH.
-fn ssh(spec: &FelixConfigurationSpec, number: u16) -> Option<String> {
+/// Describes how the failsafe ports restrict an SSH port. `None` if they keep it open for everybody, or are not set.
+fn ssh_restriction(spec: &FelixConfigurationSpec, number: u16) -> Option<String> {
     let ports = spec.failsafe_inbound_host_ports.as_ref()?;
     let ssh = ports.iter().filter(|port| port.protocol == ProtocolName::Tcp && port.port == number);
     let nets: Vec<&str> = ssh.map(|port| port.net.as_deref().unwrap_or_default()).collect();

@@ -1,4 +1,4 @@
-//! The fields of endpoints, network sets and profiles with which the checks compare selectors.
+//! A small view of endpoints, network sets and profiles, with only the fields that the warnings need to match selectors against them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ impl Labelled {
         self.metadata.namespace.is_none()
     }
 
-    /// Whether rules with a selector for this object match any address.
+    /// Whether this object has any address, so that a rule which selects it can match a packet.
     pub(crate) fn has_addresses(&self, reported: &ReportedAddresses) -> bool {
         let Spec { node, interface_name, expected_ips, ip_networks, nets, .. } = &self.spec;
         !expected_ips.is_empty()
@@ -69,6 +69,7 @@ impl Labelled {
         if self.metadata.namespace.is_none() && self.spec.profiles.is_empty() {
             return self;
         }
+
         let Labelled { metadata, spec } = Arc::make_mut(&mut self);
         let used = spec.profiles.iter().filter_map(|name| profiles.get(name));
         let inherited = used.flat_map(|profile| &profile.spec.labels_to_apply);
@@ -79,6 +80,7 @@ impl Labelled {
         ];
         let implied = implied.into_iter().filter(|(_, value)| !value.is_empty());
         let inherited = inherited.map(|(label, value)| (label.as_str(), value.as_str()));
+
         for (label, value) in inherited.chain(implied) {
             metadata.labels.entry(label.to_owned()).or_insert_with(|| value.to_owned());
         }

@@ -76,7 +76,8 @@ pub fn overridden_rules(
     policy_order::check(&objects, &kept.policies, &written, &Matcher::new(&objects), &Comparer::default())
 }
 
-/// The guard for trials refuses only writes that change something. This is the warning for the others.
+/// Warns that the hosts enforce the open trial's version of an object, although a write has just confirmed the stored version. A write that
+/// changes such an object is refused instead.
 pub fn overridden_by_trial(reader: &Reader, unchanged: &ResourceKey) -> Option<Message> {
     // The labels of a Node have their effect through its protection.
     let key = if unchanged.kind == Kind::Node { endpoint_key(&unchanged.name) } else { unchanged.clone() };
@@ -110,7 +111,8 @@ impl Written<'_> {
     }
 }
 
-/// `HostEndpoint(a) has` or `HostEndpoint(a) and 2 others have`.
+/// The beginning of a warning about these objects, with the verb `one` or `many`: `HostEndpoint(a) has` or `HostEndpoint(a) and 2 others
+/// have`.
 fn subject(keys: &[&ResourceKey], one: &str, many: &str) -> Message {
     let Some((first, others)) = keys.split_first() else { return Message::default() };
     let text = match others.len() {

@@ -1,4 +1,5 @@
-//! The objects as they are after a write: those of the store, and the changes of a dry run.
+//! Reads the objects for the warnings, as they are after a write. A real write is in the store already. The operations of a dry run are
+//! not, so they are laid over the stored objects.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,19 +9,19 @@ use appliance_resources::{AnyResource, Kind, ReportedAddresses, ResourceKey, Unk
 use appliance_storage::{Key, Op, Reader};
 use serde::de::DeserializeOwned;
 
-use super::decoded::{Decoded, SETS, decode};
+use super::decoded::{ObjectCache, SETS, decode};
 pub(crate) use super::labelled::Labelled;
 use super::labelled::Metadata;
 use crate::stored::prefix;
 
-/// A write does not wait until more objects of a kind are read. Then nothing is said about them.
+/// Upper limit for the objects of one kind that a write reads for its warnings. With more, the warnings that need them are left out.
 pub(super) const OBJECTS_MAX: usize = 50_000;
 
 pub(crate) struct Objects<'a> {
     reader: &'a Reader,
     /// The new values of a dry run; `None` for deleted objects.
     unstored: BTreeMap<&'a Key, Option<&'a [u8]>>,
-    labelled: Decoded<Labelled>,
+    labelled: ObjectCache<Labelled>,
 }
 
 impl<'a> Objects<'a> {
@@ -33,12 +34,12 @@ impl<'a> Objects<'a> {
         Objects {
             reader,
             unstored: unstored.iter().filter_map(change).collect(),
-            labelled: Decoded::default(),
+            labelled: ObjectCache::default(),
         }
     }
 
-    /// The same with the objects that earlier writes have decoded.
-    pub(super) fn with_decoded(self, labelled: &Decoded<Labelled>) -> Objects<'a> {
+    /// Uses a cache with the objects that earlier writes have decoded.
+    pub(super) fn with_decoded(self, labelled: &ObjectCache<Labelled>) -> Objects<'a> {
         Objects { labelled: labelled.clone(), ..self }
     }
 
@@ -51,7 +52,7 @@ impl<'a> Objects<'a> {
         }
     }
 
-    /// The same with the type of its kind.
+    /// Like [`Objects::get`], but decodes the whole object into the type of its kind.
     pub(crate) fn resource(&self, key: &ResourceKey) -> Option<AnyResource> {
         AnyResource::from_value(self.get(key)?, Unknown::Keep).ok()
     }
@@ -61,10 +62,10 @@ impl<'a> Objects<'a> {
         self.all_from(&self.labelled, kind, max)
     }
 
-    /// The same for other fields of the objects.
+    /// Like [`Objects::labelled`], but from a cache with other fields of the objects.
     pub(super) fn all_from<T: AsRef<Metadata> + Default + DeserializeOwned>(
         &self,
-        decoded: &Decoded<T>,
+        decoded: &ObjectCache<T>,
         kind: Kind,
         max: usize,
     ) -> Option<Vec<Arc<T>>> {

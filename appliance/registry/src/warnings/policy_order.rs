@@ -1,7 +1,7 @@
-//! Rules that a rule of an earlier policy in the same tier hides.
+//! Warns of a rule that has no effect because a rule of an earlier policy in the same tier decides its packets first, and so *hides* it.
 //!
-//! Policies with the same order are sorted by name, so `allow-web` comes before `deny-attackers`. An Allow that is only an exception
-//! from a wider Deny gets no warning, because that order is the only one with a meaning.
+//! Policies with the same order are sorted by name, so `allow-web` comes before `deny-attackers`, and admits the attackers to the web port.
+//! An Allow that is only an exception from a wider Deny gets no warning, because that order is the only one with a meaning.
 
 use std::cmp::Ordering;
 use std::sync::OnceLock;
@@ -12,7 +12,7 @@ use appliance_resources::rule::overlap::{Comparer, Conditions};
 use appliance_resources::{Action, Kind, PolicySpec, PolicyType, ResourceKey, Selector};
 use serde::Deserialize;
 
-use super::decoded::Decoded;
+use super::decoded::ObjectCache;
 use super::labelled::Metadata;
 use super::objects::Objects;
 use super::selectors::Matcher;
@@ -42,6 +42,7 @@ impl AsRef<Metadata> for Stored {
     }
 }
 
+/// A policy whose rules are ready for the comparison.
 struct Policy<'a> {
     key: ResourceKey,
     spec: &'a PolicySpec,
@@ -52,7 +53,7 @@ struct Policy<'a> {
 
 pub(super) fn check(
     objects: &Objects<'_>,
-    decoded: &Decoded<Stored>,
+    decoded: &ObjectCache<Stored>,
     written: &Written<'_>,
     matcher: &Matcher<'_>,
     comparer: &Comparer,
@@ -73,7 +74,7 @@ pub(super) fn check(
         a.order().partial_cmp(&b.order()).unwrap_or(Ordering::Equal).then_with(|| by_name(&a.key, &b.key))
     });
 
-    // Only the pairs with a written policy are new.
+    // Compare each policy with the earlier ones. A pair gets a warning only if the write has at least one of the two.
     let mut all_earlier = Vec::new();
     let mut written_earlier = Vec::new();
     let mut warnings = Vec::new();
@@ -115,7 +116,8 @@ impl<'a> Policy<'a> {
             && self.spec.pre_dnat == other.spec.pre_dnat
     }
 
-    /// A Deny of `later` whose packets this policy allows, although only the names decide which policy is the first.
+    /// Warns of a Deny of `later` whose packets this policy allows, if both have the same order and only their names make this one the
+    /// first.
     fn hides_by_name(
         &self,
         later: &Policy<'_>,
@@ -126,15 +128,16 @@ impl<'a> Policy<'a> {
             return None;
         }
 
-        let (path, hidden, hiding) = self.find_rules(later, comparer, |deny, own| {
+        let (path, hidden, hiding) = self.find_rules(later, comparer, |deny, earlier_rules| {
             if deny.rule.action != Action::Deny {
                 return None;
             }
-            let first = own.iter().position(|rule| rule.decides() && comparer.covers(rule, deny));
+            // No packet of the Deny gets past the first rule that covers it.
+            let first = earlier_rules.iter().position(|rule| rule.decides() && comparer.covers(rule, deny));
             let is_exception =
                 |allow: &Conditions<'_>| comparer.covers(deny, allow) && !comparer.covers(allow, deny);
             let hides = |rule: &Conditions<'_>| comparer.overlap(rule, deny) && !is_exception(rule);
-            let reached = &own[..first.map_or(own.len(), |first| first + 1)];
+            let reached = &earlier_rules[..first.map_or(earlier_rules.len(), |first| first + 1)];
             reached.iter().position(|rule| rule.rule.action == Action::Allow && hides(rule))
         })?;
 
@@ -151,7 +154,7 @@ impl<'a> Policy<'a> {
         })
     }
 
-    /// A rule of `later` that no packet reaches.
+    /// Warns of a rule of `later` that no packet reaches, because a rule of this policy decides all of its packets.
     fn hides(&self, later: &Policy<'_>, comparer: &Comparer) -> Option<String> {
         if !self.selects_all_of(later) || (later.spec.apply_on_forward && !self.spec.apply_on_forward) {
             return None;
@@ -168,7 +171,9 @@ impl<'a> Policy<'a> {
         ))
     }
 
-    /// The path and the index of the first rule of `later` for which `find` returns the index of a rule of this policy.
+    /// Finds the first rule of `later` that a rule of this policy hides. `find` gets a rule of `later` and this policy's rules for the same
+    /// direction, and returns the index of the hiding rule. The result is the path of the list of rules, the index of the hidden rule, and
+    /// the index of the hiding one.
     fn find_rules(
         &self,
         later: &Policy<'_>,

@@ -1,4 +1,5 @@
-//! Warns of a ClusterAccess that does not name the proxy or the load balancer of a member.
+//! Warns of a written ClusterAccess that would cut off members. Such a member connects through a *relay*, which is a proxy or a load
+//! balancer, and the networks of the ClusterAccess lack the address of that relay.
 
 use appliance_cluster::records::{self, MEMBERS, MemberRecord};
 use appliance_resources::name_list::{NAMED_MAX, first_names};
@@ -11,7 +12,9 @@ use super::objects::Objects;
 pub(super) fn check(reader: &Reader, objects: &Objects<'_>, written: &Written<'_>) -> Option<String> {
     let object = objects.resource(written.of_kind(Kind::ClusterAccess).next()?)?;
     let AnyResource::ClusterAccess(access) = &object else { return None };
-    let (nets, (_, members)) = (access.spec.parsed_nets(), reader.list(&Key::from(MEMBERS)).ok()?);
+    let nets = access.spec.parsed_nets();
+    let (_, members) = reader.list(&Key::from(MEMBERS)).ok()?;
+
     let mut cut_off = Vec::new();
     for member in members.iter().filter_map(|record| records::decode::<MemberRecord>(&record.value).ok()) {
         if let Some(relay) = member.relay.filter(|relay| !nets.iter().any(|net| net.contains(relay))) {
@@ -21,6 +24,7 @@ pub(super) fn check(reader: &Reader, objects: &Objects<'_>, written: &Written<'_
     if cut_off.is_empty() {
         return None;
     }
+
     Some(format!(
         "the ClusterAccess cuts off members that connect through a proxy or load balancer: {}; add these addresses to its networks",
         first_names(cut_off, NAMED_MAX)

@@ -1,4 +1,5 @@
-//! Rules that cannot do what they say: a port name that no endpoint has, or a failsafe port, which is open before any rule.
+//! Warns of written rules that cannot do what they say. Such a rule uses a port name that no endpoint has, or tries to close or restrict a
+//! failsafe port, which is open before any rule applies.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +16,7 @@ use super::objects::{Labelled, Objects};
 use super::selectors::Matcher;
 use super::{WARNINGS_MAX, Written};
 
-/// The failsafe ports are those of at most this many hosts of a policy. Hosts rarely have different ones.
+/// Upper limit for the hosts of one policy whose failsafe ports are read. Hosts rarely have different ones.
 const HOSTS_MAX: usize = 20;
 
 /// The kinds with rules that hosts enforce or count.
@@ -45,6 +46,7 @@ pub(super) fn check(
             } else {
                 BTreeSet::new()
             };
+
             for (index, rule) in rules.iter().enumerate() {
                 let path = || format!("{}[{index}]", direction.rules_path());
                 found.extend(
@@ -57,6 +59,7 @@ pub(super) fn check(
                 );
             }
         }
+
         found.extend(no_effect::rules(&resource, comparer));
         warnings.extend(found.iter().map(|warning| warning.in_object(key)));
         if warnings.len() >= WARNINGS_MAX {
@@ -112,6 +115,8 @@ fn failsafes(
         Some(selector) => selector.matches(&endpoint.metadata.labels),
         None => endpoint.spec.profiles.contains(&name),
     };
+
+    // An object with a namespace applies to no host. The empty name stands for a host without settings of its own.
     let nodes: Vec<&str> = match (namespace, matcher.endpoints().next().is_none()) {
         (Some(_), _) => Vec::new(),
         (None, true) => vec![""],
@@ -120,11 +125,12 @@ fn failsafes(
             endpoints.map(|endpoint| endpoint.spec.node.as_str()).take(HOSTS_MAX).collect()
         }
     };
+
     let ports = |settings: &Settings| match direction {
         PolicyType::Ingress => settings.failsafe_inbound.clone(),
         PolicyType::Egress => settings.failsafe_outbound.clone(),
     };
-    nodes.into_iter().filter_map(|node| Some(ports(&hosts.of(node)?.settings))).flatten().collect()
+    nodes.into_iter().filter_map(|node| Some(ports(&hosts.settings_of(node)?.settings))).flatten().collect()
 }
 
 /// Describes the first failsafe port that the rule names, but cannot close or restrict. A rule for all ports gets no warning:
@@ -152,6 +158,7 @@ fn overriding_port(
         PolicyType::Ingress => ("failsafeInboundHostPorts", source),
         PolicyType::Egress => ("failsafeOutboundHostPorts", destination),
     };
+
     let is_named = |failsafe: &&Failsafe| {
         failsafe.protocol == protocol.number()
             && destination.ports.iter().any(|port| port.contains(&Port::single(failsafe.port)))
@@ -170,6 +177,7 @@ fn overriding_port(
             _ => comparer.overlap(&accepted, &matched),
         }
     };
+
     let port = failsafes.iter().filter(is_named).find(overrides)?.port;
     let effect = if *action == Action::Allow { "does not restrict" } else { "has no effect on" };
     Some(format!(
@@ -177,6 +185,7 @@ fn overriding_port(
     ))
 }
 
+/// Whether one side of a rule matches only some addresses.
 fn restricts_addresses(peer: &EntityRule) -> bool {
     let EntityRule {
         nets,

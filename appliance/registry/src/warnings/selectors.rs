@@ -1,6 +1,6 @@
-//! Policies that select no endpoint, and rules that match no address.
+//! Warns of written policies whose selector matches no endpoint, and of rules whose selector matches no address.
 //!
-//! An operator usually writes the policy before the first endpoint, so nothing is said as long as there is no endpoint.
+//! An operator usually writes the policy before the first endpoint, so there are no such warnings while the cluster has no endpoint.
 
 use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,8 +53,8 @@ struct Policy {
     spec: PolicySpec,
 }
 
-/// Compares selectors and port names with all endpoints and network sets. They are read at their first use. If they cannot be
-/// read, and after too many comparisons, everything matches.
+/// Compares selectors and port names with all endpoints and network sets, which it reads at their first use. If they cannot be read, and
+/// after too many comparisons, everything counts as a match, so that no wrong warning appears.
 pub(crate) struct Matcher<'a> {
     objects: &'a Objects<'a>,
     endpoints: OnceCell<Option<Vec<Arc<Labelled>>>>,
@@ -153,7 +153,8 @@ impl<'a> Matcher<'a> {
         self.matches_indexed_set(selector) || self.any(self.with_addresses(), matches)
     }
 
-    /// Most rules name a network set by one label, which the index finds.
+    /// Whether the index by label has a network set that the selector matches. Most rules name a set by one label, so this saves the
+    /// comparison with all objects.
     fn matches_indexed_set(&self, selector: &Selector) -> bool {
         let matches = |set: &Arc<Labelled>| {
             let set = Arc::clone(set).with_inherited_labels(&BTreeMap::new());
@@ -176,10 +177,12 @@ impl<'a> Matcher<'a> {
         COMPARISONS_MAX - self.comparisons_left.get()
     }
 
+    /// Whether one of the objects matches. Also true if the objects are not known, or the comparisons are used up.
     fn any(&self, objects: Option<&[Arc<Labelled>]>, matches: impl Fn(&Labelled) -> bool) -> bool {
         objects.is_none_or(|objects| objects.iter().any(|object| !self.may_compare() || matches(object)))
     }
 
+    /// Counts one comparison, and returns whether it is within [`COMPARISONS_MAX`].
     fn may_compare(&self) -> bool {
         self.comparisons_left.replace(self.comparisons_left.get().saturating_sub(1)) > 0
     }

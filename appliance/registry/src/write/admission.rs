@@ -1,7 +1,8 @@
-//! Checks a resource before it is written: defaults, validation, server-owned metadata, protected objects.
+//! Admission, as in Kubernetes: turns the resource that a client has sent into the object to store. It sets defaults and the metadata that
+//! the server owns, validates the object, and refuses changes of built-in objects.
 //!
-//! [`required_objects`] returns the objects that must exist. The registry checks them, and compares them again in the
-//! transaction.
+//! The checks here see only one object. [`required_objects`] names the other objects that must exist. The registry looks for them, and
+//! makes their existence a condition of the transaction.
 
 use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
 use appliance_resources::kinds::tier;
@@ -68,6 +69,7 @@ pub(crate) fn create(resource: AnyResource, new_metadata: &NewMetadata) -> Resul
         let message = "resourceVersion should not be set on objects to be created";
         return Err(Status::bad_request(message).into());
     }
+
     meta.deletion_timestamp = None;
     meta.deletion_grace_period_seconds = None;
     meta.uid = Some(new_metadata.uid.clone());
@@ -91,6 +93,7 @@ pub fn update(resource: AnyResource, old: &AnyResource) -> Result<AnyResource, A
     meta.generation = old.meta().generation;
     meta.deletion_timestamp = old.meta().deletion_timestamp.clone();
     meta.deletion_grace_period_seconds = old.meta().deletion_grace_period_seconds;
+
     check(&mut resource, Some(old))?;
     refuse_new_finalizers(&resource, old)?;
     if differs_outside_metadata(&resource, old) {
@@ -158,7 +161,7 @@ fn check(resource: &mut AnyResource, old: Option<&AnyResource>) -> Result<(), Ap
     Err(Status::invalid(resource.kind(), &resource.meta().name, &errors).into())
 }
 
-/// The hosts derive a policy from a NatPolicy, and an invalid policy closes them.
+/// Validates the policy that the hosts derive from a NatPolicy, because an invalid policy would close them.
 fn check_derived(resource: &AnyResource, errors: &mut FieldErrors) {
     let Some(key) = nat::admission::key(&resource.key()) else { return };
     let Some(policy) = nat::admission::policy(resource, &key) else { return };
@@ -247,7 +250,8 @@ pub(crate) fn missing_object(resource: &AnyResource, required: &ResourceKey) -> 
         .into()
 }
 
-/// A client that does not know a field does not send it back. The field is kept, or the write is refused.
+/// Copies the fields that only a newer version knows from the stored object into its update, because a client that does not know a field
+/// does not send it back. Refuses the write if a field cannot be kept.
 pub fn keep_unknown_fields(resource: &mut AnyResource, stored: &AnyResource) -> Result<(), ApiError> {
     let reason = "a newer version wrote this field into a list entry that you changed, and this member cannot keep it: \
                   send the change to a member of the newer version, or as a patch";

@@ -1,4 +1,7 @@
-//! The addresses with which PolicyTests and previews judge a new protection. Its host reports them only when it has the endpoint.
+//! Guesses the addresses of a host that is about to be protected, for PolicyTests and previews.
+//!
+//! A host reports its addresses only once it has an endpoint. Without a guess, a rule that selects the new endpoint would match no address
+//! in a preview, although it matches the host soon after the write.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -10,7 +13,8 @@ use appliance_storage::{Fatal, Key, Reader};
 
 use crate::planner_source::member_by_name;
 
-/// Sets `expectedIPs` of each such endpoint to the addresses that the cluster uses for its host.
+/// Sets `expectedIPs` of each new endpoint of `protect` in `changes` to the addresses that the cluster uses for its host, unless the
+/// addresses are known already. `joining` is the member of a host whose record is not stored yet.
 pub(crate) fn add(
     reader: &Reader,
     changes: &mut Changes,
@@ -26,6 +30,7 @@ pub(crate) fn add(
         {
             continue;
         }
+
         if let Some(member) = member_by_name(reader, host)?.as_ref().or(joining) {
             endpoint.spec.expected_ips = addresses(member).iter().map(IpAddr::to_string).collect();
         }
@@ -33,7 +38,8 @@ pub(crate) fn add(
     Ok(())
 }
 
-/// The addresses of a restricted host are only its claims, unless it has connected from them.
+/// The addresses that a member advertises. Those of a restricted host are only its claims, so they count only if it has connected from
+/// them.
 fn addresses(member: &MemberRecord) -> BTreeSet<IpAddr> {
     let advertised = member.socket_addresses().map(|address| address.ip()).filter(is_visible_to_others);
     advertised.filter(|address| !member.restricted || member.seen.contains(address)).collect()

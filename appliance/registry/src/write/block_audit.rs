@@ -1,7 +1,8 @@
-//! Compares the stored blocks with what has changed after they were written.
+//! A task of the leader that checks the stored blocks again when `never-block` or the address of a member changes. The guard of a write
+//! sees only the state at the time of that write.
 //!
-//! A network that is never blocked is taken out of them. A member at a blocked address stays blocked, because it may be stolen, and
-//! causes an alarm.
+//! The task takes each network of `never-block` out of the stored blocks. If a member has moved to a blocked address, the block stays,
+//! because the host may be stolen, and the task raises an alarm.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -39,7 +40,7 @@ const ALARM: &str = "blocked-addresses";
 /// Upper limit for the alarms, and for the warnings of a command.
 const FINDINGS_MAX: usize = 10;
 
-/// Objects in one transaction.
+/// Upper limit for the objects in one transaction.
 const BATCH_MAX: usize = 1_000;
 
 /// Upper limit for the attempts of one update. The node of a `never-block` and the leader may correct the same blocks at the same time.
@@ -94,7 +95,9 @@ impl LeaderTask for AuditBlocks<'_> {
 #[derive(Default)]
 pub struct Audit {
     position: Position,
+    /// The networks of `never-block`.
     never: NetSet,
+    /// The addresses of the members.
     members: BTreeMap<IpAddr, Owner>,
     /// The revision of the record of the open trial.
     trial: Option<Revision>,
@@ -103,7 +106,8 @@ pub struct Audit {
 }
 
 impl Audit {
-    /// Reads what has changed, and corrects the blocks. Returns those that needed it, even if another writer was faster.
+    /// Checks the blocks that have changed, and corrects them. Returns the blocks that needed a correction, even if another writer was
+    /// faster.
     pub async fn update(
         &mut self,
         registry: &Registry,
@@ -113,7 +117,7 @@ impl Audit {
         let mut corrected = BTreeSet::new();
         let mut attempt = 1;
         loop {
-            let (position, changes) = off_runtime(|| self.read(registry))?;
+            let (position, changes) = off_runtime(|| self.find_corrections(registry))?;
             corrected.extend(changes.iter().map(|change| change.key.clone()));
             match write_in_batches(&write, &changes).await {
                 Ok(()) => {
@@ -131,13 +135,19 @@ impl Audit {
         self.findings.values().flatten().take(FINDINGS_MAX).cloned().collect()
     }
 
-    fn read(&mut self, registry: &Registry) -> Result<(Position, Vec<Change>), ApiError> {
+    /// Checks the blocks that have changed since the last run, and updates the findings. Returns the position that was read, and the
+    /// changes that take the networks of `never-block` out of these blocks.
+    fn find_corrections(&mut self, registry: &Registry) -> Result<(Position, Vec<Change>), ApiError> {
         let reader = registry.reader();
         let position = Position::newest(reader);
+
+        // If the addresses that must stay unblocked have changed, start again and check all blocks.
         let (never, members) = (spared::never_blocked(reader)?, spared::members(reader)?);
         if never != self.never || members != self.members {
             *self = Audit { never, members, ..Audit::default() };
         }
+
+        // A finding can depend on the open trial, so check the blocks with findings again when a trial begins or ends.
         let (_, mut keys) =
             changed_keys(reader, &[Kind::GlobalNetworkSet], self.position, self.findings.keys());
         let trial = open_trial::read(reader)?;
@@ -146,16 +156,18 @@ impl Audit {
             keys.extend(self.findings.keys().cloned());
             self.trial = trial_revision;
         }
+
         let mut changes = Vec::new();
-        let edited = registry.bans().others(reader)?;
+        let not_bans = registry.bans().others(reader)?;
         for key in keys {
             self.findings.remove(&key);
             // The name of a ban has its address, so most bans need not be read.
-            if net_in_key(&key).is_some_and(|net| !self.concerns(net)) && !edited.contains(&key) {
+            if net_in_key(&key).is_some_and(|net| !self.concerns(net)) && !not_bans.contains(&key) {
                 continue;
             }
             let Some(record) = reader.get(&key)? else { continue };
             let Some(block) = stored::with_block_label(&key, &record.value) else { continue };
+
             let mut findings = self.blocked_members(&block);
             match Remainder::of(&block, &self.never) {
                 Remainder::Unaffected => {}
@@ -179,6 +191,7 @@ impl Audit {
                 self.findings.insert(key, findings);
             }
         }
+
         // If the changes fail, the next run must find their blocks again.
         if !changes.is_empty() {
             self.position = Position::START;
@@ -186,16 +199,19 @@ impl Audit {
         Ok((position, changes))
     }
 
+    /// Whether a network contains an address of `never-block` or of a member.
     fn concerns(&self, net: IpNet) -> bool {
         self.never.overlaps(&net) || self.members.range(net.network()..=net.broadcast()).next().is_some()
     }
 
+    /// The findings about the members whose current address this block contains.
     fn blocked_members(&self, block: &AnyResource) -> Vec<Message> {
         let mut blocked = BTreeMap::new();
         for net in entries(block) {
             blocked.extend(self.members.range(net.network()..=net.broadcast()));
         }
         blocked.retain(|address, owner| owner.is_current && !self.never.overlaps(&(**address).into()));
+
         let mut findings = Vec::new();
         for (address, Owner { name, .. }) in blocked.into_iter().take(FINDINGS_MAX) {
             let place = match block.meta().labels.get(LIST) {

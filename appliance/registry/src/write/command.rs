@@ -1,4 +1,8 @@
-//! Runs a command such as `allow`. Each attempt of the write plans again, and commits only if the objects of its plan are unchanged.
+//! Runs a command such as `allow` through the write pipeline.
+//!
+//! The planner turns the command into an [`ObjectPlan`], the objects that must change. This file turns that into a [`WritePlan`], the
+//! operations for the store, with the condition that each object which the planner has read is unchanged. If that condition fails, the
+//! pipeline plans again.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +27,7 @@ use crate::parallel::off_runtime;
 use crate::planner_source::StoreSource;
 use crate::{expired_protection, open_trial};
 
-/// Refused objects that an error names.
+/// Upper limit for the refused objects that an error names.
 const REFUSED_OBJECTS_MAX: usize = 100;
 
 /// How often a refused command is planned again because of concurrent writes.
@@ -61,7 +65,8 @@ impl Write<'_> {
         if let Some(why) = feature_level::why_below(self.registry.reader(), BULK_WRITES, "this command")? {
             return Err(Status::forbidden_path(why).into());
         }
-        // The end of a trial writes records that the plan must see.
+
+        // If the time of the open trial is over, end it first. That records its expired protections, which these commands must see.
         if let Some(open) = open_trial::read(self.registry.reader())?
             && self.registry.trial_clock().time_left(&open).is_zero()
             && matches!(command.request, Request::Protect(_) | Request::Unprotect(_) | Request::Sync(_))
@@ -69,27 +74,31 @@ impl Write<'_> {
         {
             trial_expiry::expire(self.registry, &self.author, &open).await?;
         }
+
         let mut unstored = Vec::new();
         let plan = || {
-            let (plan, planned) = off_runtime(|| self.plan_with_retries(command, options))?;
+            let (plan, object_plan) = off_runtime(|| self.plan_with_retries(command, options))?;
             unstored = match &plan.purpose {
                 Purpose::StartTrial(tried) => tried.clone(),
                 _ => Vec::new(),
             };
-            Ok((plan, planned))
+            Ok((plan, object_plan))
         };
+
         let outcome = self.run(None, options.dry_run, plan).await;
         Ok(match outcome.map_err(|refused| with_line(refused.into_first(), command.request))? {
-            Outcome::Unstored { planned, ops, revision } => {
+            Outcome::Unstored { planned: object_plan, ops, revision } => {
                 unstored.extend(ops);
-                Done { plan: Some(planned), revision, unstored }
+                Done { plan: Some(object_plan), revision, unstored }
             }
-            Outcome::Committed { planned, revision, .. } => Done { plan: planned, revision, unstored },
+            Outcome::Committed { planned: object_plan, revision, .. } => {
+                Done { plan: object_plan, revision, unstored }
+            }
         })
     }
 
-    /// A refusal has no condition that the store could check. If another write has arrived during the planning, the refusal may
-    /// come from a mix of two states.
+    /// Plans a command, and plans it again if it was refused while another write arrived. Such a refusal may come from a mix of two states,
+    /// and unlike a write, it has no condition that the store could check.
     fn plan_with_retries(
         &self,
         command: &Command<'_>,
@@ -111,16 +120,18 @@ impl Write<'_> {
         options: &WriteOptions,
     ) -> Result<(WritePlan, ObjectPlan), ApiError> {
         let source = StoreSource::new(self.registry)?;
-        let planned = command.request.plan(&source, command.facts)?;
-        let changes = changes(&planned);
-        // The refusal must name the highest role that the command needs.
+        let object_plan = command.request.plan(&source, command.facts)?;
+        let changes = changes(&object_plan);
+
+        // Check the changes that need an administrator first, so that a refusal names the highest role that the command needs.
         let of_administrators =
             changes.iter().filter(|change| change.key.kind.info().writers != Writers::Operators);
         of_administrators.chain(&changes).try_for_each(command.authorise)?;
+
         let plan = match command.trial {
             Some(new) if !changes.is_empty() => {
                 let trial = trial::opened(new.with(&changes), &self.author)?;
-                let protects = protected_hosts(command.facts, &planned).cloned().collect();
+                let protects = protected_hosts(command.facts, &object_plan).cloned().collect();
                 let hosts = TrialHosts { absent: new.absent.clone(), protects: Some(protects) };
                 self.plan_start(&trial, &changes, &hosts, options).map(|(plan, _)| plan)
             }
@@ -130,16 +141,18 @@ impl Write<'_> {
         if command.trial.is_none() && matches!(command.request, Request::Refresh(list) if !list.is_accepted) {
             plan.purpose = Purpose::Refresh;
         }
-        add_conditions(&mut plan, &planned, &source);
-        self.forget_expired_trials(command, &planned, &mut plan);
-        Ok((plan, planned))
+
+        add_conditions(&mut plan, &object_plan, &source);
+        self.forget_expired_trials(command, &object_plan, &mut plan);
+        Ok((plan, object_plan))
     }
 
-    /// `status` names the expired trial of a protection until the next decision about its host, even one that changes no object.
-    fn forget_expired_trials(&self, command: &Command<'_>, planned: &ObjectPlan, plan: &mut WritePlan) {
+    /// Deletes the record of an expired `protect` trial for each host that the command decides about. `status` names that trial until the
+    /// next such decision, even one that changes no object.
+    fn forget_expired_trials(&self, command: &Command<'_>, object_plan: &ObjectPlan, plan: &mut WritePlan) {
         let hosts: Vec<&String> = match command.request {
             Request::Unprotect(hosts) => hosts.iter().collect(),
-            _ => protected_hosts(command.facts, planned).collect(),
+            _ => protected_hosts(command.facts, object_plan).collect(),
         };
         for host in hosts {
             let key = expired_protection::key(host);
@@ -153,13 +166,14 @@ impl Write<'_> {
 }
 
 /// The members whose endpoints a `protect` or a `sync` writes or confirms.
-fn protected_hosts<'a>(facts: &'a Facts, planned: &'a ObjectPlan) -> impl Iterator<Item = &'a String> {
+fn protected_hosts<'a>(facts: &'a Facts, object_plan: &'a ObjectPlan) -> impl Iterator<Item = &'a String> {
     facts.hosts.keys().filter(|host| {
-        matches!(planned.operation(&endpoint_key(host)), Some(Operation::Put(_) | Operation::Keep(_)))
+        matches!(object_plan.operation(&endpoint_key(host)), Some(Operation::Put(_) | Operation::Keep(_)))
     })
 }
 
-/// A guard names the network set that it refuses. The author of a rules file knows only its line.
+/// Adds the line of a rules file to a refusal. A guard names the network set that it refuses, but the author of the file knows only its
+/// lines.
 fn with_line(error: ApiError, request: &Request) -> ApiError {
     let Request::Sync(file) = request else { return error };
     let status = error.status();
@@ -171,6 +185,7 @@ fn with_line(error: ApiError, request: &Request) -> ApiError {
 }
 
 impl NewTrial {
+    /// The Trial object that tries these changes.
     fn with(&self, changes: &[Change]) -> Trial {
         let mut trial = Trial { metadata: ObjectMeta::named(&self.name), ..Trial::default() };
         trial.spec.duration.clone_from(&self.duration);
@@ -189,9 +204,10 @@ impl NewTrial {
     }
 }
 
-pub(super) fn changes(planned: &ObjectPlan) -> Vec<Change> {
+/// The writes and deletions of the planner, as the changes of a transaction.
+pub(super) fn changes(object_plan: &ObjectPlan) -> Vec<Change> {
     let mut changes = Vec::new();
-    for step in planned.steps() {
+    for step in object_plan.steps() {
         match &step.operation {
             Operation::Put(object) => changes.push(Change::apply(object.clone())),
             Operation::Delete => changes.push(deletion(step.key.clone())),
@@ -205,21 +221,21 @@ fn deletion(key: ResourceKey) -> Change {
     Change { key, action: Action::Delete(DeleteOptions::default()) }
 }
 
-/// Requires the state that the planner has read.
-pub(super) fn add_conditions(plan: &mut WritePlan, planned: &ObjectPlan, source: &StoreSource<'_>) {
+/// Adds the conditions that the open trial, and each object that the planner has read, are unchanged when the write commits.
+pub(super) fn add_conditions(plan: &mut WritePlan, object_plan: &ObjectPlan, source: &StoreSource<'_>) {
     plan.compare.push(Compare::ModRevision { key: Key::from(OPEN_TRIAL), equals: source.trial_revision });
-    for step in planned.steps() {
+    for step in object_plan.steps() {
         let key = Key::from(step.key.path());
         plan.compare.push(Compare::ModRevision { key: key.clone(), equals: Revision(step.version) });
         plan.relies_on.push(key);
     }
-    if planned.depends_on_endpoints {
+    if object_plan.depends_on_endpoints {
         let prefix = Key::from(ResourceKey::prefix(Kind::HostEndpoint, None));
         plan.add_condition(Compare::NoneNewer { prefix, than: source.revision });
     }
 }
 
-/// The client has sent no objects, so the error names them instead of their positions.
+/// The error for a refused command. The client has sent no list of objects, so the error names the objects instead of their positions.
 pub(super) fn describe(refused: Refused, changes: &[Change]) -> ApiError {
     let errors = match refused {
         Refused::Whole(error) => return error,

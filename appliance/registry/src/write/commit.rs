@@ -1,8 +1,11 @@
-//! Sends the commands of a plan to Raft.
+//! The last stage of the write pipeline: proposes the commands of a [`WritePlan`] to Raft.
 //!
-//! A plan with several commands is not atomic. After a failure in between, the same request finishes it. A repeated deletion must
-//! not delete the dependents of a newer object with the same name. So before the first step, a command with the request id reads
-//! the object. For a repeated request the store returns the same reply again, which shows whether the object is still the same.
+//! Most plans are one command. The deletion of an object with many dependents needs *steps*, further commands before the last one, and is
+//! not atomic. After a failure in between, the client repeats the request with the same request id, which finishes the deletion.
+//!
+//! By then, a newer object can have the same name, and its dependents must stay. So before the first step, a command with the request id
+//! reads the object, which *binds* the id to it. For a repeated request the store returns that first reply again, and the reply shows
+//! whether the object is still the same.
 
 use appliance_cluster::faults;
 use appliance_cluster::records::TEST_GUARD;
@@ -23,6 +26,7 @@ pub(super) type Applied = (Revision, Vec<Reply>);
 pub(super) struct Commit<'a> {
     registry: &'a Registry,
     author: Author,
+    /// The key of the object that the request writes.
     key: Key,
     request: WriteRequest<'a>,
     /// Whether the request id is known to belong to the current object.
@@ -40,7 +44,7 @@ impl<'a> Commit<'a> {
         Commit { registry, author, key, request, is_bound, dependents: 0, has_failed: false }
     }
 
-    /// Returns `None` if a condition has failed, so that another plan is needed.
+    /// Proposes the commands of a plan. Returns `None` if a condition has failed, so that another plan is needed.
     pub(super) async fn send(&mut self, plan: WritePlan) -> Result<Option<Applied>, ApiError> {
         let result = self.send_all(plan).await;
         self.has_failed = result.is_err();
@@ -53,9 +57,12 @@ impl<'a> Commit<'a> {
         if let Some(replies) = faults::lost_write(&ops, reader.revision()) {
             return Ok(Some((reader.revision(), replies)));
         }
+
         if self.author.reason.is_empty() {
             self.request.set_reason(change_cause::of_write(reader, &ops));
         }
+
+        // Bind the request id before the first step. If that fails, the result is a failed condition or that of an earlier request.
         if !steps.is_empty() && !self.is_bound {
             let then = vec![Op::Get { key: self.key.clone() }];
             let read = self.propose(Proposal { compare: compare.clone(), then, is_bulk: false }).await?;
@@ -63,6 +70,8 @@ impl<'a> Commit<'a> {
                 return Ok(read);
             }
         }
+
+        // The steps do not carry the request id.
         for Step { compare, ops } in steps {
             let count = ops.iter().filter(|op| op.key().as_str() != Some(TEST_GUARD)).count();
             let author = Author { request: None, ..self.author.clone() };
@@ -72,10 +81,12 @@ impl<'a> Commit<'a> {
             }
             self.dependents += count;
         }
+
         self.propose(Proposal { compare, then: ops, is_bulk: !matches!(purpose, Purpose::Object) }).await
     }
 
-    /// Proposes a command with the request id. The result can be that of an earlier request.
+    /// Proposes a command with the request id. The result can be that of an earlier request. Returns `None` if a condition has failed, or
+    /// if the result is the read that binds the id.
     async fn propose(&mut self, proposal: Proposal) -> Result<Option<Applied>, ApiError> {
         let applied = self.request.send(proposal).await?;
         if self.is_read_of_current(applied.as_ref())? {
@@ -104,8 +115,8 @@ impl<'a> Commit<'a> {
         Ok(current.is_some_and(|current| current.create_revision == read.create_revision))
     }
 
-    /// Whether an error can come from the effect of an earlier request with the same id. To ask uses up a part of the id, so
-    /// an error that clients retry does not count.
+    /// Whether the pipeline should ask the store for an earlier request with the same id, whose effect may be the cause of this error.
+    /// Asking uses up one of the id's transactions, so it is not done for an error that clients retry.
     pub(super) fn may_be_repeated(&self, error: &ApiError) -> bool {
         !self.has_failed && self.dependents == 0 && !error.is_temporary()
     }

@@ -34,7 +34,7 @@ impl Write<'_> {
         self.delete_with(key, options, |reader| dependents(reader, key)).await
     }
 
-    /// The same with the dependents that `cascade` lists.
+    /// Like [`Write::delete`], but with the dependents that `cascade` lists.
     pub async fn delete_with(
         &self,
         key: &ResourceKey,
@@ -56,6 +56,7 @@ impl Write<'_> {
                 }
             })
         };
+
         match self.run(Some(key), options.dry_run, plan).await.map_err(Refused::into_first)? {
             Outcome::Unstored { planned, .. } => Ok(planned),
             // For a repeated request, the reply can be about an older object with this name.
@@ -75,6 +76,7 @@ pub(super) fn find(reader: &Reader, key: &ResourceKey, options: &DeleteOptions) 
     admission::protect(key.kind, &key.name, Operation::Delete)?;
     let record = reader.get(&Key::from(key.path()))?;
     let record = record.ok_or_else(|| Status::not_found(key.kind, &key.name))?;
+
     let check = |field: &str, wanted: Option<&str>, stored: &str, cause| match wanted {
         Some(wanted) if wanted != stored => {
             let why = format!(
@@ -97,11 +99,13 @@ pub(super) fn find(reader: &Reader, key: &ResourceKey, options: &DeleteOptions) 
 
 /// The plan that deletes an object without finalizers, and its dependents.
 ///
-/// The mark of a dependent is a change that fails the conditions of the last command. The next plan then has only that command.
+/// A dependent with finalizers is only marked, in a step of its own. That mark changes the dependent, so the conditions of the last command
+/// fail, and the pipeline plans again. The second plan has only the last command.
 pub(super) fn removal(object: &Record, cascade: Cascade, time: &str) -> WritePlan {
     let mut plan = WritePlan::default();
     plan.compare = [vec![unchanged(object)], cascade.guard].concat();
     plan.ops = [object.key.clone()].into_iter().chain(cascade.keys).map(|key| Op::Delete { key }).collect();
+
     let (mut deleted, mut marks) = (Vec::new(), Vec::new());
     for record in cascade.dependents {
         match deletion_step(&record, time) {
@@ -113,6 +117,7 @@ pub(super) fn removal(object: &Record, cascade: Cascade, time: &str) -> WritePla
             DeletionStep::Wait => {}
         }
     }
+
     let batches = batches(deleted);
     if batches.len() == 1 && marks.is_empty() {
         plan.ops.extend(batches.concat());

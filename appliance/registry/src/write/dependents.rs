@@ -1,8 +1,8 @@
-//! The dependents of an object: a Node is deleted with its endpoints and settings, and a tier only if it has no policies. An open
-//! trial ends when it is deleted.
+//! Finds what the deletion of an object means for its *dependents*. A Node is deleted with its endpoints and settings. A tier can be
+//! deleted only if it has no policies. Deleting the open trial also deletes its record, which ends it.
 //!
-//! The transaction fails if an endpoint or policy was written since the check, so an endpoint that moves to another node in
-//! between is kept.
+//! The transaction fails if an endpoint or policy was written since the check, so an endpoint that moves to another node in between is
+//! kept.
 
 use std::collections::BTreeMap;
 
@@ -40,9 +40,10 @@ pub fn dependents(reader: &Reader, key: &ResourceKey) -> Result<Cascade, ApiErro
     dependents_except(reader, key, &BTreeMap::new())
 }
 
-/// What else a transaction must delete with an object, or the reason why it cannot be deleted. The transaction must delete the
-/// endpoints of a Node itself: deleting an endpoint opens an interface, so a person should have read its name. `changed` has
-/// the objects of the transaction.
+/// Like [`dependents`], for a deletion in a transaction with many objects. `changed` has the objects of that transaction.
+///
+/// The transaction must list the endpoints of a Node itself, or the deletion is refused. Deleting an endpoint opens an interface, so a
+/// person should have read its name.
 pub(crate) fn remaining_dependents(
     reader: &Reader,
     key: &ResourceKey,
@@ -59,7 +60,8 @@ pub(crate) fn remaining_dependents(
     }
 }
 
-/// Ignores the policies of a tier that the transaction deletes or writes. Writing a policy into a deleted tier is refused elsewhere.
+/// Finds the dependents, and ignores the policies of a tier that the transaction deletes or writes. Writing a policy into a deleted tier is
+/// refused elsewhere.
 fn dependents_except(
     reader: &Reader,
     key: &ResourceKey,
@@ -109,11 +111,13 @@ fn dependents_of_node(reader: &Reader, node: &str) -> Result<Cascade, ApiError> 
         cascade.dependents.extend(of_node);
         cascade.guard.push(Compare::NoneNewer { prefix, than: revision });
     }
+
     let settings = Key::from(ResourceKey::global(Kind::FelixConfiguration, format!("node.{node}")).path());
     let stored = reader.get(&settings)?;
     let equals = stored.as_ref().map_or(Revision::ZERO, |stored| stored.mod_revision);
     cascade.dependents.extend(stored);
     cascade.guard.push(Compare::ModRevision { key: settings, equals });
+
     cascade.keys.push(Key::from(ResourceKey::global(Kind::NodeReport, node).path()));
     Ok(cascade)
 }

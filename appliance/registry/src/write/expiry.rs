@@ -1,5 +1,6 @@
-//! Removes the blocks, and the rules of commands such as `allow`, that have expired. The hosts do not need this, unless their
-//! clocks are not set.
+//! A task of the leader that removes expired blocks, and the expired rules of commands such as `allow --for`, from the store.
+//!
+//! The kernel of each host ends them on time by itself. The hosts depend on this task only if their clocks are not set.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,14 +23,14 @@ use crate::{bans, open_trial, stored};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Objects in one transaction.
+/// Upper limit for the objects in one transaction.
 const BATCH_MAX: usize = 1_000;
 
 /// The objects other than bans that can expire, in one state of the store.
 #[derive(Default)]
-pub struct Known {
+pub struct ExpiryIndex {
     position: Position,
-    /// The revision and the end of each.
+    /// The revision of each object, and the time at which it or one of its parts expires.
     objects: BTreeMap<Key, (Revision, Time)>,
 }
 
@@ -45,19 +46,19 @@ struct RemoveExpired<'a> {
 }
 
 impl LeaderTask for RemoveExpired<'_> {
-    type State = Known;
+    type State = ExpiryIndex;
 
     const PACE: Pace = Pace::Pause(INTERVAL);
 
-    async fn step(&mut self, known: &mut Known) {
+    async fn step(&mut self, index: &mut ExpiryIndex) {
         let now = self.clock.now().into();
-        if let Err(error) = known.remove_expired(self.registry, &self.node_name, now).await {
+        if let Err(error) = index.remove_expired(self.registry, &self.node_name, now).await {
             tracing::debug!("cannot delete expired objects, will try again: {error}");
         }
     }
 }
 
-impl Known {
+impl ExpiryIndex {
     /// Removes what has expired at this time.
     pub async fn remove_expired(
         &mut self,
@@ -72,11 +73,11 @@ impl Known {
             self.update(registry)?;
         }
 
-        let expired = self.objects.iter().filter(|(_, (_, end))| *end <= now);
-        let edits = expired.map(|(key, (revision, _))| (key.clone(), *revision)).collect();
+        let ended = self.objects.iter().filter(|(_, (_, end))| *end <= now);
+        let objects = ended.map(|(key, (revision, _))| (key.clone(), *revision)).collect();
         // Bans have a history of their own, so they do not share a revision with other objects.
-        for expired in [edits, registry.bans().ended(registry.reader(), now)?] {
-            let changes = Known::changes(registry, &expired, now)?;
+        for expired in [objects, registry.bans().ended(registry.reader(), now)?] {
+            let changes = ExpiryIndex::changes(registry, &expired, now)?;
             if !changes.is_empty() {
                 let write = Write::by_node(registry, author::node(node_name, "expired"));
                 if_unchanged::commit(&write, &changes).await?;
@@ -85,17 +86,20 @@ impl Known {
         Ok(())
     }
 
-    /// An object on trial stays until the trial has ended.
+    /// The changes for one batch of expired objects. A policy keeps what has not expired, and other objects are deleted. An object on trial
+    /// stays until the trial has ended.
     fn changes(registry: &Registry, expired: &[(Key, Revision)], now: Time) -> Result<Vec<Change>, ApiError> {
         if expired.is_empty() {
             return Ok(Vec::new());
         }
         let trial = open_trial::read(registry.reader())?;
         let is_on_trial = |key: &Key| trial.as_ref().is_some_and(|trial| trial.value.changes(key));
+
         let mut changes = Vec::new();
         for (key, revision) in expired.iter().filter(|(key, _)| !is_on_trial(key)).take(BATCH_MAX) {
             let Some(key) = key.as_str().and_then(ResourceKey::parse) else { continue };
-            // A list can be large, and nothing remains of it.
+
+            // Only a policy can expire in part. Other objects need not be decoded, which matters for a large list.
             let policy = if key.kind == Kind::GlobalNetworkPolicy {
                 Some(registry.current(&key)?.resource)
             } else {
@@ -111,8 +115,8 @@ impl Known {
 
     /// Decodes the objects that have changed.
     fn update(&mut self, registry: &Registry) -> Result<(), ApiError> {
-        let (reader, kinds) =
-            (registry.reader(), [Kind::GlobalNetworkPolicy, Kind::GlobalNetworkSet, Kind::NatPolicy]);
+        let reader = registry.reader();
+        let kinds = [Kind::GlobalNetworkPolicy, Kind::GlobalNetworkSet, Kind::NatPolicy];
         let (position, keys) =
             registry.bans().changed_others(reader, &kinds, self.position, &self.objects)?;
         for key in keys {
@@ -126,8 +130,9 @@ impl Known {
     }
 }
 
-/// When an object or a part of it is removed.
+/// The time at which an object or its next part expires. `None` for a permanent object, a ban, or an object that is being deleted.
 fn end(record: &Record) -> Option<Time> {
+    // Most objects have no end, and need not be decoded.
     str::from_utf8(&record.value).ok().filter(|text| text.contains(EXPIRES))?;
     if bans::records::decode(&record.key, &record.value).is_some() {
         return None;

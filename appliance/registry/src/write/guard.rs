@@ -1,9 +1,10 @@
-//! The guards of a write: a required trial, the open trial, the access of the client, the limits for network sets,
-//! and the PolicyTests. Bans need no trial, and the tests do not see them.
+//! The guards of the write pipeline, which can refuse a write as a whole. They check, in this order: that the settings require no trial for
+//! it, that it leaves the objects of the open trial alone, that it does not cut off its client or a member, that it keeps the limits for
+//! bans and network sets, and that it breaks no PolicyTest. Bans need no trial, and the tests do not see them.
 //!
 //! Two writes can pass the tests alone, and break one together. So while tests exist, each write of policy changes the record
-//! [`TEST_GUARD`], on the condition that the record is unchanged since the plan began. The second write fails this condition,
-//! and is tested again. A write without tests has the condition too, because this member may not know the first test yet.
+//! [`TEST_GUARD`], on the condition that the record is unchanged since the plan began. The second write fails this condition: it was
+//! *overtaken*, and is tested again. A write without tests has the condition too, because this member may not know the first test yet.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -43,6 +44,7 @@ const RETRY_SECONDS_MAX: u64 = 10;
 pub(super) struct Guard<'a> {
     registry: &'a Registry,
     author: &'a Author,
+    /// `None` for a write of the node itself, which only the open trial can refuse.
     client: Option<&'a TestCheck>,
     addresses: &'a ClientAddresses,
     dry_run: bool,
@@ -50,7 +52,9 @@ pub(super) struct Guard<'a> {
     before: Revision,
     /// Whether the last plan depends on that record.
     is_tested: bool,
+    /// How often another write of policy has overtaken this one.
     overtaken: usize,
+    /// The lock with which the tested writes of this member take turns, once this write holds it.
     turn: Option<MutexGuard<'a, ()>>,
     /// The cases that the last plan breaks without a refusal.
     broken: Arc<[CaseReport]>,
@@ -79,15 +83,17 @@ impl<'a> Guard<'a> {
         }
     }
 
-    /// Comes before each plan. If the plan or the tests read a newer policy, the condition of the write fails.
+    /// Notes the revision of [`TEST_GUARD`], and must be called before each plan. If the plan or the tests then read a newer policy, the
+    /// condition of the write fails.
     pub(super) fn begin(&mut self) -> Result<(), ApiError> {
         (self.before, self.is_tested, self.broken) = (self.revision()?, false, Arc::default());
         Ok(())
     }
 
-    /// Of two tested writes at once only one could succeed, so they take turns. Returns whether this one got its turn just now.
+    /// Waits until no other tested write of this member runs, because only one of two concurrent ones could succeed. Returns whether this
+    /// call has taken the lock, so that the plan may be out of date.
     pub(super) async fn wait_for_turn(&mut self, plan: &WritePlan) -> Result<bool, ApiError> {
-        let is_tested = self.client.is_some() && first_object(self.edits(plan.all_ops())).is_some();
+        let is_tested = self.client.is_some() && first_object(self.without_bans(plan.all_ops())).is_some();
         if self.dry_run || self.turn.is_some() || !is_tested || !self.has_tests(plan.all_ops()) {
             return Ok(false);
         }
@@ -106,6 +112,8 @@ impl<'a> Guard<'a> {
         if !self.dry_run || deleted_node(plan).is_some() {
             self.check_open_trial(plan).await?;
         }
+
+        // The other guards apply only to clients. For a trial, they judge the objects that it tries.
         let Some(client) = self.client else { return Ok(()) };
         let mut ops: Cow<'_, [Op]> = match &plan.purpose {
             Purpose::StartTrial(tried) => tried.into(),
@@ -115,10 +123,13 @@ impl<'a> Guard<'a> {
         self.addresses.outsider.map_or(Ok(()), |address| cluster_access::check_write(&ops, address))?;
         own_blocks::check(self.registry.reader(), &ops, self.addresses)?;
         self.registry.bans().check_limit(self.registry.reader(), &ops)?;
+
+        // The limits for network sets and the PolicyTests ignore bans.
         if ops.iter().any(|op| bans::records::has_owner(op.key())) {
-            ops = self.edits(ops.iter()).cloned().collect();
+            ops = self.without_bans(ops.iter()).cloned().collect();
         }
         self.registry.set_budget.check_write(self.registry.reader(), &ops).await?;
+
         let Some(object) = first_object(ops.iter()) else { return Ok(()) };
         self.is_tested = true;
         let has_tests = self.has_tests(ops.iter());
@@ -126,6 +137,7 @@ impl<'a> Guard<'a> {
             self.broken = self.broken_cases(&ops, &plan.purpose).await?;
             refusal(&object, &self.broken).map_or(Ok(()), Err)?;
         }
+
         if !self.dry_run && !matches!(plan.purpose, Purpose::StartTrial(_)) {
             self.add_condition(plan, has_tests);
         }
@@ -147,7 +159,7 @@ impl<'a> Guard<'a> {
     }
 
     /// The operations that are not about bans.
-    fn edits<'o>(&self, ops: impl Iterator<Item = &'o Op>) -> impl Iterator<Item = &'o Op> {
+    fn without_bans<'o>(&self, ops: impl Iterator<Item = &'o Op>) -> impl Iterator<Item = &'o Op> {
         ops.filter(|op| !bans::records::is_change(self.registry.reader(), op))
     }
 
@@ -156,7 +168,7 @@ impl<'a> Guard<'a> {
         if self.client.is_none() || !matches!(plan.purpose, Purpose::Object | Purpose::Transaction) {
             return Ok(());
         }
-        let keys = self.edits(plan.all_ops()).map(Op::key).chain(&plan.deleted_later);
+        let keys = self.without_bans(plan.all_ops()).map(Op::key).chain(&plan.deleted_later);
         let mut objects = keys.filter_map(|key| ResourceKey::parse(key.as_str()?));
         let Some(changed) = objects.find(|key| is_tried(key.kind)) else { return Ok(()) };
         if !requires_trials(self.registry.reader(), &self.author.name)? {
@@ -199,6 +211,7 @@ impl<'a> Guard<'a> {
         if !is_in_the_way {
             return Ok(());
         }
+
         let left = self.registry.trial_clock().time_left(&trial);
         if left.is_zero() && self.dry_run {
             return Ok(());
@@ -207,6 +220,7 @@ impl<'a> Guard<'a> {
             // This is rare, and must not make the future of each write larger.
             return Box::pin(trial_expiry::expire(self.registry, self.author, &trial)).await;
         }
+
         let Some(object) = object.and_then(|key| ResourceKey::parse(key.as_str()?)) else { return Ok(()) };
         let (OpenTrial { name, started_by, .. }, left) = (&trial.value, left.as_secs() + 1);
         let why = format!(
@@ -216,6 +230,7 @@ impl<'a> Guard<'a> {
         Err(Status::too_many_requests(object.kind, &object.name, &why, seconds).into())
     }
 
+    /// The cases of PolicyTests that these operations break. Fails with a temporary error if the tests need more time.
     async fn broken_cases(&self, ops: &[Op], purpose: &Purpose) -> Result<Arc<[CaseReport]>, ApiError> {
         let policy = self.registry.policy().await?;
         let mut changes = changes::of_write(ops);
@@ -234,12 +249,15 @@ impl<'a> Guard<'a> {
         self.registry.reader().has_any(&tests) || ops.any(|op| op.key().starts_with(&tests))
     }
 
-    /// Only the first command of a write has the condition, so that the tests cannot stop it halfway. A write of another
-    /// member between two commands is tested with the state at that time.
+    /// Adds the condition that [`TEST_GUARD`] is unchanged, and while tests exist, the operations that change it.
+    ///
+    /// Only the first command of a write has the condition, so that the tests cannot stop the write halfway. A write of another member
+    /// between two commands is tested with the state at that time.
     fn add_condition(&self, plan: &mut WritePlan, has_tests: bool) {
         let key = Key::from(TEST_GUARD);
         let first = plan.steps.first_mut().map_or(&mut plan.compare, |step| &mut step.compare);
         first.push(Compare::ModRevision { key: key.clone(), equals: self.before });
+
         let commands = [&mut plan.ops].into_iter().chain(plan.steps.iter_mut().map(|step| &mut step.ops));
         for (number, ops) in commands.enumerate().filter(|_| has_tests) {
             // The store ignores a put of the same value, so each command has another one.
@@ -247,6 +265,7 @@ impl<'a> Guard<'a> {
         }
     }
 
+    /// The current revision of [`TEST_GUARD`].
     fn revision(&self) -> Result<Revision, ApiError> {
         Ok(self
             .registry
@@ -293,7 +312,8 @@ fn has_left(reader: &Reader, name: &str) -> Result<bool, ApiError> {
     Ok(is_leaving || removed.iter().any(|record| records::decode(&record.value).is_ok_and(has_name)))
 }
 
-/// A Node is deleted with its protection, which may so far exist only in a trial. The confirmation would then store it.
+/// The key of the endpoint that protects a Node, if the operation deletes that Node. The endpoint may so far exist only in a trial, whose
+/// confirmation would then store it without its Node.
 fn protection_of_deleted_node(op: &Op) -> Option<Key> {
     Some(Key::from(endpoint_key(&node_of_deletion(op)?.name).path()))
 }

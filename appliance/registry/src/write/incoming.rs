@@ -16,6 +16,7 @@ use crate::options::FieldValidation;
 pub struct Incoming {
     pub resource: AnyResource,
     duplicates: Vec<String>,
+    /// The warnings about conditions that the body has left empty.
     empty_conditions: Vec<FieldWarning>,
     validation: FieldValidation,
 }
@@ -66,7 +67,8 @@ impl From<AnyResource> for Incoming {
 }
 
 impl Incoming {
-    /// Adds the warnings about the manifest or the merge patch that the resource was made from, whose nulls the resource lacks.
+    /// Adds the warnings about empty conditions in the manifest or the merge patch from which the resource was made. The resource itself
+    /// has lost the nulls of that source.
     pub fn check_source(&mut self, source: &Value) {
         for warning in empty_conditions::find(self.resource.kind(), source) {
             if !self.empty_conditions.contains(&warning) {
@@ -88,6 +90,7 @@ impl Incoming {
             );
             return Err(malformed(self.resource.kind(), &why, Some(&field)));
         }
+
         let removed = self.resource.meta_mut().unknown_fields.retain_stored(stored_fields);
         let mut warnings = self.duplicates;
         warnings.extend(removed.iter().take(UNKNOWN_MAX).map(|field| format!("unknown field {field:?}")));
@@ -139,6 +142,7 @@ const SERVER_OWNED: [&str; 4] =
 /// Maximum number of finalizers, and of owners. Each wrong one is an error in the answer.
 const REFERENCES_MAX: usize = 256;
 
+/// Drops the metadata that only the server sets, limits its lists, and checks the name and the namespace against the URL.
 fn check_metadata(object: &mut Map<String, Value>, expected: Expected<'_>) -> Result<(), ApiError> {
     let metadata = object.entry("metadata").or_insert_with(|| Value::Object(Map::new()));
     if metadata.is_null() {
@@ -147,6 +151,7 @@ fn check_metadata(object: &mut Map<String, Value>, expected: Expected<'_>) -> Re
     let Some(metadata) = metadata.as_object_mut() else {
         return Err(Status::bad_request("metadata is not an object").into());
     };
+
     for field in SERVER_OWNED {
         metadata.remove(field);
     }
@@ -158,6 +163,7 @@ fn check_metadata(object: &mut Map<String, Value>, expected: Expected<'_>) -> Re
             return Err(Status::bad_request(message).into());
         }
     }
+
     let text = |field: &str| metadata.get(field).and_then(Value::as_str).unwrap_or("");
     let namespace = text("namespace");
     if !namespace.is_empty() && Some(namespace) != expected.namespace {
@@ -169,6 +175,7 @@ fn check_metadata(object: &mut Map<String, Value>, expected: Expected<'_>) -> Re
         let message = format!("the name of the object ({found}) does not match the name on the URL ({name})");
         return Err(Status::bad_request(message).into());
     }
+
     match expected.namespace {
         Some(namespace) => metadata.insert("namespace".to_owned(), Value::from(namespace)),
         None => metadata.remove("namespace"),

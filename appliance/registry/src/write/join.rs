@@ -1,5 +1,9 @@
-//! Plans and guards the protection of a host that joins. The join commits it together with the record of the member.
-//! The writes that complete or repeat such a protection have the same guards, so they need no trial either.
+//! Writes the protection of a host that joins with a token, such as one from `token create --label role=web`.
+//!
+//! For the join itself, this file only plans the objects and runs the guards. The join service commits them together with the record of the
+//! new member. Later writes complete or repeat that protection: the rules of `join --keep-rules`, SSH ports that the host finds late, and a
+//! protection that the cluster has lost. All of them have [`Purpose::Join`], so the PolicyTests apply, but no trial is required: nobody
+//! would be there to confirm it.
 
 use std::collections::BTreeSet;
 
@@ -46,7 +50,7 @@ impl Protector for Registry {
 }
 
 impl Registry {
-    /// Writes objects that a host has brought along, with the guards of a join.
+    /// Writes the objects of `join --keep-rules`, with the guards of a join.
     pub(crate) async fn hand_over(
         &self,
         member: &MemberRecord,
@@ -57,8 +61,8 @@ impl Registry {
         let write = Write::by_client(self, author, &tests, ClientAddresses::default());
         let plan = || {
             let source = StoreSource::new(self)?;
-            let planned = merge::plan(&source, &member.name, objects).map_err(ApiError::from)?;
-            Ok((write.plan_join(member, &planned, &source)?, ()))
+            let object_plan = merge::plan(&source, &member.name, objects).map_err(ApiError::from)?;
+            Ok((write.plan_join(member, &object_plan, &source)?, ()))
         };
 
         write.run(None, false, || off_runtime(plan)).await.map(drop).map_err(Refused::into_first)
@@ -78,12 +82,12 @@ impl Registry {
         let write = Write::by_client(self, author, &tests, ClientAddresses::default());
         let plan = || {
             let source = StoreSource::new(self)?;
-            let mut planned =
+            let mut object_plan =
                 protect::add_ssh_ports(&source, &member.name, ports, limit).map_err(ApiError::from)?;
             if self.current(&configuration_key(&member.name))?.record.mod_revision != expected {
-                planned = ObjectPlan::default();
+                object_plan = ObjectPlan::default();
             }
-            Ok((write.plan_join(member, &planned, &source)?, ()))
+            Ok((write.plan_join(member, &object_plan, &source)?, ()))
         };
         Ok(match write.run(None, false, plan).await.map_err(Refused::into_first)? {
             Outcome::Committed { revision, .. } => Some(revision),
@@ -100,9 +104,9 @@ impl Registry {
         };
 
         let protect = request::token_protection(token)?;
-        let planned =
+        let object_plan =
             protect::join(&source, node_of(member), protect, &ssh_ports, prepared::now(self.reader()))?;
-        Ok(planned.is_change())
+        Ok(object_plan.is_change())
     }
 
     /// The objects that [`Registry::protect_again`] would write.
@@ -111,9 +115,9 @@ impl Registry {
         member: &MemberRecord,
         kept: &KeptProtection,
     ) -> Result<Changes, ApiError> {
-        let planned = protect::protect_again(&StoreSource::new(self)?, node_of(member), kept)?;
+        let object_plan = protect::protect_again(&StoreSource::new(self)?, node_of(member), kept)?;
 
-        Ok(changes::of_plan(&planned))
+        Ok(changes::of_plan(&object_plan))
     }
 
     /// Writes what the cluster has lost of the protection that a host has kept. Returns whether anything was missing.
@@ -128,8 +132,9 @@ impl Registry {
         let write = Write::by_client(self, author, &tests, ClientAddresses::default());
         let plan = || {
             let source = StoreSource::new(self)?;
-            let planned = protect::protect_again(&source, node_of(member), kept).map_err(ApiError::from)?;
-            Ok((write.plan_join(member, &planned, &source)?, planned.is_change()))
+            let object_plan =
+                protect::protect_again(&source, node_of(member), kept).map_err(ApiError::from)?;
+            Ok((write.plan_join(member, &object_plan, &source)?, object_plan.is_change()))
         };
 
         let (_, is_missing) = plan().map_err(Refused::into_first)?;
@@ -144,12 +149,15 @@ impl Registry {
 }
 
 impl Write<'_> {
+    /// Plans the protection that the token gives to a host, runs the guards, and returns the conditions and operations without committing
+    /// them.
     async fn protect_joining(&self, host: &JoiningHost) -> Result<Protection, ApiError> {
         let mut guard = Guard::new(self.registry, &self.author, self.client, &self.addresses, false);
         guard.begin()?;
+
         let source = StoreSource::new(self.registry)?;
         let now = prepared::now(self.registry.reader());
-        let planned = match &host.effect {
+        let object_plan = match &host.effect {
             TokenEffect::Protects(token) => {
                 let protect = request::token_protection(token)?;
                 protect::join(&source, node_of(&host.member), protect, &host.ssh_ports, now)?
@@ -158,23 +166,25 @@ impl Write<'_> {
                 protect::add_ssh_ports(&source, &host.member.name, &host.ssh_ports, usize::MAX)?
             }
         };
-        let mut plan = self.plan_join(&host.member, &planned, &source)?;
+
+        let mut plan = self.plan_join(&host.member, &object_plan, &source)?;
         guard.check(&mut plan).await?;
         guard.warn();
         Ok(Protection { compare: plan.compare, then: plan.ops })
     }
 
+    /// Turns the objects of the planner into the write of a join.
     fn plan_join(
         &self,
         member: &MemberRecord,
-        planned: &ObjectPlan,
+        object_plan: &ObjectPlan,
         source: &StoreSource<'_>,
     ) -> Result<WritePlan, ApiError> {
-        let changes = command::changes(planned);
+        let changes = command::changes(object_plan);
         let plan = self.plan_changes(&changes, &WriteOptions::default());
         let (mut plan, _) = plan.map_err(|refused| command::describe(refused, &changes))?;
         plan.purpose = Purpose::Join(Box::new(member.clone()));
-        command::add_conditions(&mut plan, planned, source);
+        command::add_conditions(&mut plan, object_plan, source);
         Ok(plan)
     }
 }
@@ -186,7 +196,7 @@ fn refusal(error: &ApiError) -> JoinRefusal {
     JoinRefusal::ProtectionRefused(reason(error))
 }
 
-/// A join cannot skip the tests, so their usual advice does not fit.
+/// The text of a refusal, for a host that joins. A broken PolicyTest gets advice of its own, because a join cannot skip the tests.
 pub(crate) fn reason(error: &ApiError) -> String {
     let mut causes = error.status().details.iter().flat_map(|details| &details.causes);
     match causes.find(|cause| cause.reason == StatusCause::TEST_FAILED) {

@@ -1,6 +1,7 @@
-//! Runs a command with `--local`. It reads this node's copy of the store, and needs no quorum.
+//! Runs a command with `--local`, whose rules and blocks apply only to this host and for a limited time. The command reads this node's copy
+//! of the store, and changes only the [`LocalObjects`], so it needs no quorum.
 //!
-//! As for `appliance disarm`, neither a required trial nor the PolicyTests apply. The guard for blocks does.
+//! As for `appliance disarm`, neither a required trial nor the PolicyTests apply. The guard against blocking the user or a member does.
 
 use appliance_dataplane::local_rules::{LocalObject, LocalObjects};
 use appliance_planner::facts::Facts;
@@ -46,6 +47,7 @@ impl Write<'_> {
         off_runtime(|| self.registry.local_rules().change(change))
     }
 
+    /// Makes the planner's changes in `objects`, and returns a command line for each rule or block that has changed.
     fn apply_locally(
         &self,
         plan: &ObjectPlan,
@@ -59,7 +61,7 @@ impl Write<'_> {
         let mut commands = Vec::new();
         for step in plan.steps() {
             match &step.operation {
-                // A removal leaves a rule that another profile needs, with its end.
+                // A command without a duration is a removal. It can leave a rule that another profile needs, and that rule keeps its end.
                 Operation::Put(object) | Operation::Keep(object) if command.facts.local_for.is_none() => {
                     objects.entry(step.key.clone()).and_modify(|local| local.object = object.clone());
                 }
@@ -91,6 +93,7 @@ impl Write<'_> {
         Ok(commands)
     }
 
+    /// Refuses a local object that is invalid, has the name of a stored object, or blocks an address that must stay open.
     fn check_local(&self, object: &AnyResource) -> Result<(), ApiError> {
         let (reader, key) = (self.registry.reader(), object.key());
         object.validate().map_err(|errors| Status::invalid(key.kind, &key.name, &errors))?;
@@ -109,6 +112,7 @@ impl Write<'_> {
     }
 }
 
+/// The number of a timer in the kernel that no local object uses.
 fn free_timer(objects: &LocalObjects) -> Result<u16, ApiError> {
     let free = (1..=LOCAL_OBJECTS_MAX).find(|timer| objects.values().all(|local| local.timer != *timer));
     let full = || {
@@ -119,7 +123,7 @@ fn free_timer(objects: &LocalObjects) -> Result<u16, ApiError> {
     free.ok_or_else(|| Status::bad_request(full()).into())
 }
 
-/// The tier lasts as long as its last policy.
+/// Makes the tier of the local policies end with the last of them, and removes it if there is none.
 fn adjust_tier(objects: &mut LocalObjects) {
     let policies = objects.values().filter(|local| local.object.policy().is_some());
     let Some(last) = policies.map(|local| local.ends).max() else {

@@ -115,11 +115,11 @@ impl Written {
     }
 }
 
-/// What the pipeline has done. `T` is what the verb needs for its result.
+/// What the pipeline has done. `planned` is what the verb has returned beside its plan, and needs for its result.
 enum Outcome<T> {
     /// A dry run, or there was nothing to change. `revision` is the one that the plan has read.
     Unstored { planned: T, ops: Vec<Op>, revision: Revision },
-    /// Without `planned`, an earlier request with the same id has made the change.
+    /// The change is stored. `planned` is `None` if an earlier request with the same id has made it.
     Committed { planned: Option<T>, replies: Vec<Reply>, revision: Revision },
 }
 
@@ -173,7 +173,7 @@ impl<'a> Write<'a> {
         }
     }
 
-    /// Returns `None` if each attempt has met the change of another client.
+    /// Repeats plan, guards and commit until one attempt has a result. Returns `None` if each attempt has met the change of another client.
     async fn attempts<T>(
         &self,
         commit: &mut Commit<'_>,
@@ -186,6 +186,7 @@ impl<'a> Write<'a> {
         if is_fresh {
             self.registry.wait_until_fresh(Freshness::Latest).await?;
         }
+
         while conflicts < CONFLICTS_MAX {
             let revision = reader.revision();
             guard.begin()?;
@@ -198,12 +199,15 @@ impl<'a> Write<'a> {
                     checked = Err(error.into());
                 }
             }
+
             let without_write = match checked {
                 Ok((plan, planned)) if !dry_run && !plan.ops.is_empty() => {
                     if let Some((revision, replies)) = commit.send(plan).await? {
                         guard.warn();
                         return Ok(Some(Outcome::Committed { planned: Some(planned), replies, revision }));
                     }
+
+                    // A condition has failed, so catch up and plan again. The guard has its own limit for writes that were overtaken.
                     conflicts += usize::from(!guard.was_overtaken()?);
                     self.registry.wait_until_fresh(Freshness::Latest).await?;
                     is_fresh = true;
@@ -213,6 +217,8 @@ impl<'a> Write<'a> {
                 Err(Refused::Whole(error)) if error.is_unavailable() => return Err(error.into()),
                 Err(refused) => Err(refused),
             };
+
+            // A refusal, or the result that nothing changes, counts only if it was calculated from the current state.
             if !std::mem::replace(&mut is_fresh, true) {
                 self.registry.wait_until_fresh(Freshness::Latest).await?;
                 if reader.revision() != revision {
@@ -221,6 +227,7 @@ impl<'a> Write<'a> {
             } else if without_write.is_err() && guard.was_overtaken()? {
                 continue;
             }
+
             return without_write.inspect(|_| guard.warn()).map(Some);
         }
         Ok(None)

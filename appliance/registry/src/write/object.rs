@@ -26,6 +26,7 @@ impl Write<'_> {
                 None => Ok((plan, value)),
             }
         };
+
         match self.run(Some(&object), dry_run, plan).await.map_err(Refused::into_first)? {
             Outcome::Unstored { planned, .. } => Ok(Written {
                 key,
@@ -50,6 +51,8 @@ impl Write<'_> {
             admission::protect(key.kind, &key.name, Operation::Update)?;
         }
         let (time, reader) = (creation_time(self.author.time), self.registry.reader());
+
+        // Beside the plan, this returns the result for the client, and whether the update deletes the object.
         let plan = || {
             let current = self.registry.current(key)?;
             let mut next = change(&current)?;
@@ -59,6 +62,7 @@ impl Write<'_> {
                 let writer = Writer { manager: &options.manager, time: &time };
                 next.meta_mut().managed_fields = server_side_apply::update(&resource, &next, writer);
             }
+
             let is_finished = finalizers::is_finished(&next);
             let mut plan = self.new_plan(Purpose::Object);
             let value = if is_finished {
@@ -73,8 +77,9 @@ impl Write<'_> {
                 Written { value: value.into(), dry_run: options.dry_run, ..Written::stored(record) };
             Ok((plan, (written, is_finished)))
         };
+
         match self.run(Some(key), options.dry_run, plan).await.map_err(Refused::into_first)? {
-            // The store replies to a deletion with the object that still has the finalizer.
+            // After a deletion, the planned result counts, because the store replies with the object that still has the finalizer.
             Outcome::Unstored { planned: (written, _), .. }
             | Outcome::Committed { planned: Some((written, true)), .. } => Ok(written),
             Outcome::Committed { replies, .. } => Written::of(replies),

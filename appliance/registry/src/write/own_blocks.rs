@@ -1,4 +1,5 @@
-//! Refuses a block of the user who writes it, of the user's tunnel, of a member, or of a network that is never blocked.
+//! Refuses a block that would cut off somebody who must keep access: the user who writes it, the VPN tunnel of that user's SSH session, a
+//! member, or a network of `never-block`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -18,6 +19,7 @@ use crate::parallel::off_runtime;
 use crate::spared::{self, Owner};
 use crate::stored;
 
+/// Checks each network of each block that these operations write.
 pub(super) fn check(reader: &Reader, ops: &[Op], user: &ClientAddresses) -> Result<(), ApiError> {
     let blocks = ops.iter().filter_map(|op| match op {
         Op::Put { key, value } => stored::with_block_label(key, value),
@@ -59,8 +61,10 @@ pub(super) fn check(reader: &Reader, ops: &[Op], user: &ClientAddresses) -> Resu
     Ok(())
 }
 
+/// The addresses that no block may contain, apart from the user's own.
 struct Check<'a> {
     reader: &'a Reader,
+    /// The outer addresses of the user's tunnel, each with the name of the tunnel.
     tunnel_peers: BTreeMap<IpAddr, String>,
     never: NetSet,
     members: BTreeMap<IpAddr, Owner>,
@@ -72,9 +76,11 @@ struct Check<'a> {
 struct StoredLists(BTreeMap<String, NetSet>);
 
 impl Check<'_> {
+    /// Why `net` must not be blocked, if it contains a peer of the user's tunnel.
     fn tunnel_refusal(&mut self, block: &AnyResource, net: IpNet) -> Result<Option<String>, ApiError> {
         for (address, tunnel) in self.tunnel_peers.range(net.network()..=net.broadcast()) {
-            // The tunnel works although the list has its peer already, because this host opens it.
+            // If the stored list has the peer already, the tunnel works despite the block, because this host opens it. So the update is
+            // safe.
             if !self.stored_lists.contain(self.reader, block, *address)? {
                 return Ok(Some(format!(
                     "{} a peer of the tunnel {tunnel}, which carries your SSH session: the block can lock you out",
@@ -85,12 +91,14 @@ impl Check<'_> {
         Ok(None)
     }
 
+    /// Why `net` must not be blocked, if it overlaps a network of `never-block` or contains the address of a member.
     fn refusal(&mut self, block: &AnyResource, net: IpNet) -> Result<Option<Message>, ApiError> {
         if let Some(never) = self.never.overlapping(&net).first() {
             let (net, never) = (net_text(&net), net_text(never));
             let why = format!("{net} overlaps {never}, which is never blocked. To change that: ");
             return Ok(Some(Message::from(why).ctl(format!("never-block {never} --remove"))));
         }
+
         for (address, owner) in self.members.range(net.network()..=net.broadcast()) {
             // A member that has moved to an address of a list must not stop the updates of that list.
             if self.stored_lists.contain(self.reader, block, *address)? {
@@ -128,6 +136,7 @@ fn stored_list(reader: &Reader, name: &str) -> Result<NetSet, ApiError> {
     Ok(NetSet::new(nets))
 }
 
+/// The beginning of a refusal: `10.0.0.1 is` or `10.0.0.0/8 contains 10.0.0.1,`.
 fn subject(net: IpNet, address: IpAddr) -> String {
     if net.network() == net.broadcast() {
         format!("{address} is")

@@ -1,4 +1,7 @@
-//! What a write changes, and what must still hold when the change is applied.
+//! The [`WritePlan`], which each verb of the write pipeline produces: the operations on the store, and the conditions that must still hold
+//! when they are applied. The guards inspect it, and the commit turns it into commands for Raft.
+//!
+//! Nearly every plan is one command. Only the deletion of an object with many dependents needs further commands, its *steps*.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,9 +21,9 @@ pub(super) struct WritePlan {
     pub(super) compare: Vec<Compare>,
     /// The operations of the last command. The reply to the first one is the result.
     pub(super) ops: Vec<Op>,
-    /// Commands before it, for a deletion that does not fit into one.
+    /// The commands before the last one, for a deletion that does not fit into one command.
     pub(super) steps: Vec<Step>,
-    /// The dependents of an object that is only marked. They are deleted with its last finalizer.
+    /// The dependents of an object that is only marked as deleted, because it has finalizers. They are deleted with its last finalizer.
     pub(super) deleted_later: Vec<Key>,
     pub(super) purpose: Purpose,
     /// The objects of a transaction, and their state after it.
@@ -29,7 +32,7 @@ pub(super) struct WritePlan {
     pub(super) relies_on: Vec<Key>,
     /// Whether the labels of a protected host are copied to its Node.
     pub(super) labels_nodes: bool,
-    /// The objects that [`WritePlan::put`] has required.
+    /// The objects, such as tiers, whose existence is a condition of this plan already.
     required: BTreeSet<Key>,
 }
 
@@ -105,7 +108,8 @@ impl WritePlan {
         Ok(value)
     }
 
-    /// Requires that all members can enforce an object, that the objects which it needs exist, and that `stored` is still current.
+    /// Adds the conditions for an object without writing it: the objects that it needs must exist, and `stored` must still be current.
+    /// Refuses an object that some member cannot enforce.
     pub(super) fn keep(
         &mut self,
         reader: &Reader,
@@ -120,6 +124,7 @@ impl WritePlan {
         {
             return Err(Status::forbidden(next.kind(), &next.meta().name, &why).into());
         }
+
         for needed in admission::required_objects(next) {
             let key = Key::from(needed.path());
             let after = self.changed.get(&key);
@@ -134,6 +139,7 @@ impl WritePlan {
                 self.compare.push(Compare::Exists { key });
             }
         }
+
         let equals = stored.map_or(Revision::ZERO, |record| record.mod_revision);
         self.compare.push(Compare::ModRevision { key: Key::from(next.key().path()), equals });
         Ok(())

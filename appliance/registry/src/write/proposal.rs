@@ -1,4 +1,7 @@
-//! A write before it becomes a command of the Raft log, and the limits for its size.
+//! Encodes a write as a command for the Raft log, and enforces the limits for its size.
+//!
+//! The form depends on the cluster's feature level, because every member must be able to apply the command. Newer levels send a large value
+//! as a delta, and upload a command in parts if it is too large for one log entry.
 
 use appliance_cluster::records::feature_level::{self, LARGE_VALUES, UPLOADED_WRITES};
 use appliance_resources::{AnyResource, Kind, OBJECT_BYTES_MAX, Status};
@@ -9,13 +12,13 @@ use appliance_storage::{
 
 use crate::error::ApiError;
 
-/// A trial contains objects. The rest of the store's limit is for the status at its end.
+/// Upper limit for a Trial, which contains other objects. The rest of the store's limit is for the status that the trial gets at its end.
 const TRIAL_BYTES_MAX: usize = VALUE_BYTES_MAX - 64 * 1024;
 
-/// What the mark of a deletion adds to an object.
+/// The most that the `deletionTimestamp` and its related fields add to an object.
 const DELETION_BYTES: usize = 256;
 
-/// Does `then` if every compare holds.
+/// A transaction that does `then` if every compare holds.
 #[derive(Clone)]
 pub(crate) struct Proposal {
     pub(crate) compare: Vec<Compare>,
@@ -89,6 +92,7 @@ impl Proposal {
                 format!("limit is {limit} bytes for all objects, they have {bytes}; write fewer at once");
             return Err(Status::too_large(why).into());
         }
+
         let Proposal { compare, then, is_bulk } = self;
         Ok(if level >= LARGE_VALUES {
             let then = then.into_iter().map(|op| edit(op, &compare, reader)).collect::<Result<_, _>>()?;

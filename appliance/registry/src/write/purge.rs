@@ -1,4 +1,5 @@
-//! Deletes the objects of a host in the transaction that removes its member. The host does not enforce that change, so it needs no trial.
+//! Deletes the objects of a host in the transaction that removes its member from the cluster. The removed host does not enforce that
+//! change, so it needs no trial.
 
 use appliance_planner::purge;
 use appliance_resources::ResourceKey;
@@ -26,12 +27,12 @@ pub struct Purge<'a> {
 impl Registry {
     /// The objects that belong to a host alone.
     pub fn objects_of_host(&self, host: &str) -> Result<Vec<ResourceKey>, ApiError> {
-        let planned = purge::plan(&StoreSource::new(self)?, host)?;
+        let object_plan = purge::plan(&StoreSource::new(self)?, host)?;
 
-        Ok(planned.changes().map(|step| step.key.clone()).collect())
+        Ok(object_plan.changes().map(|step| step.key.clone()).collect())
     }
 
-    /// Returns the deleted objects.
+    /// Removes the member together with the objects that belong to its host alone, and returns the keys of these objects.
     pub async fn purge(&self, author: Author, request: &Purge<'_>) -> Result<Vec<ResourceKey>, ApiError> {
         let tests = TestCheck::new(request.skips_tests, Warnings::default());
         let write = Write::by_client(self, author, &tests, ClientAddresses::default());
@@ -39,13 +40,13 @@ impl Registry {
         let mut deleted = Vec::new();
         let plan = || {
             let source = StoreSource::new(self)?;
-            let planned = off_runtime(|| purge::plan(&source, request.host)).map_err(ApiError::from)?;
-            let changes = command::changes(&planned);
+            let object_plan = off_runtime(|| purge::plan(&source, request.host)).map_err(ApiError::from)?;
+            let changes = command::changes(&object_plan);
             deleted = changes.iter().map(|change| change.key.clone()).collect();
 
             let plan = write.plan_changes(&changes, &WriteOptions::default());
             let (mut plan, _) = plan.map_err(|refused| command::describe(refused, &changes))?;
-            command::add_conditions(&mut plan, &planned, &source);
+            command::add_conditions(&mut plan, &object_plan, &source);
             plan.purpose = Purpose::Purge;
 
             let (compare, mut ops) = (request.removal)()?;

@@ -97,8 +97,12 @@ async fn deleted_rule_does_not_return_when_one_of_its_periods_ends() {
         let spec = json!({"ingress": [ending, {"action": "Allow"}]});
         let policy = put(&node, Kind::GlobalNetworkPolicy, metadata, spec).await;
         let now = "2101-01-01T00:00:00Z".parse().unwrap();
-        delete_during(&node, &policy, expiry::Known::default().remove_expired(&node.registry, "n1", now))
-            .await;
+        delete_during(
+            &node,
+            &policy,
+            expiry::ExpiryIndex::default().remove_expired(&node.registry, "n1", now),
+        )
+        .await;
         assert!(!exists(&node, &policy));
     }
 }

@@ -1,4 +1,7 @@
-//! Keeps the network sets of `site-of:` equal to the addresses at which the cluster sees their hosts.
+//! A task of the leader that keeps the network sets behind `site-of:` up to date.
+//!
+//! A rule with `site-of:web1` admits the address at which the cluster sees web1, such as the public address of its NAT router. The rule
+//! selects a network set with that address. When the address changes, or other hosts match, this task rewrites the set.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -86,7 +89,7 @@ pub(crate) fn add_following(registry: &Registry, changes: &mut Changes) -> Resul
     Ok(())
 }
 
-/// A set on trial stays as it is until the trial has ended.
+/// The changes that bring the stored sets up to date. A set on trial stays as it is until the trial has ended.
 fn changes(registry: &Registry) -> Result<Vec<Change>, ApiError> {
     let source = StoreSource::new(registry)?;
 
@@ -107,6 +110,7 @@ fn changes(registry: &Registry) -> Result<Vec<Change>, ApiError> {
     Ok(changes)
 }
 
+/// Whether the cluster has such sets, and a record on which they depend may have changed since the revision `checked`.
 fn has_new_input(reader: &Reader, checked: Revision) -> bool {
     let endpoints = Key::from(ResourceKey::prefix(Kind::HostEndpoint, None));
     let inputs = [sets(), endpoints, MEMBERS.into(), ABSENT.into(), NETWORKS.into(), OPEN_TRIAL.into()];
@@ -117,6 +121,7 @@ fn has_new_input(reader: &Reader, checked: Revision) -> bool {
             .is_none_or(|(_, events)| events.iter().any(|event| is_input(&event.key)))
 }
 
+/// The common prefix of the keys of these sets.
 fn sets() -> Key {
     Key::from(ResourceKey::global(Kind::GlobalNetworkSet, SET_PREFIX).path())
 }

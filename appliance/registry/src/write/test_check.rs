@@ -1,4 +1,5 @@
-//! What broken PolicyTests mean for a request: a refusal, or warnings.
+//! Tells a client about the PolicyTest cases that its write breaks. Depending on `onFailure` of its test, a broken case refuses the write
+//! ([`refusal`]) or only adds a warning to the response ([`TestCheck::warn`]).
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -10,7 +11,7 @@ use crate::error::ApiError;
 /// Maximum number of cases in an answer. The others are counted.
 const LISTED_MAX: usize = 20;
 
-/// The check of the writes of one request.
+/// How the PolicyTests apply to the writes of one request, and where their warnings go.
 #[derive(Clone, Debug)]
 pub struct TestCheck {
     /// The client has asked to write without the tests.
@@ -42,12 +43,14 @@ pub(crate) fn refusal(object: &ResourceKey, broken: &[CaseReport]) -> Option<Api
         1 => "1 test case".to_owned(),
         count => format!("{count} test cases"),
     };
+
     let cause = |case: &CaseReport| StatusCause {
         reason: StatusCause::TEST_FAILED.to_owned(),
         field: format!("PolicyTest {}", case.name()),
         message: case.explanation(),
     };
     let causes: Vec<StatusCause> = refusing.into_iter().take(LISTED_MAX).map(cause).collect();
+
     let lines: Vec<String> =
         causes.iter().map(|cause| format!("  {}: {}\n", cause.field, cause.message)).collect();
     let message = format!(

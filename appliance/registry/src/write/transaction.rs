@@ -102,30 +102,34 @@ impl Write<'_> {
     ) -> Result<(WritePlan, Vec<Effect>), Refused> {
         let reader = self.registry.reader();
         let plan = self.new_plan(Purpose::Transaction);
-        let mut planner = Planner { reader, time: self.author.time, manager: &options.manager, plan };
+        let mut builder = PlanBuilder { reader, time: self.author.time, manager: &options.manager, plan };
+
+        // First note which objects exist afterwards, so that the order of the changes does not matter.
         for change in changes {
             let key = Key::from(change.key.path());
             let after = match &change.action {
                 Action::Write { .. } => After::Written,
-                Action::Delete(_) => match reader.get(&key)?.map(|object| planner.deletion_step(&object)) {
+                Action::Delete(_) => match reader.get(&key)?.map(|object| builder.deletion_step(&object)) {
                     Some(DeletionStep::Mark(_) | DeletionStep::Wait) => After::Deleting,
                     Some(DeletionStep::Delete) | None => After::Deleted,
                 },
             };
-            planner.plan.changed.insert(key, after);
+            builder.plan.changed.insert(key, after);
         }
+
+        // Then plan each change, and collect the errors of all of them.
         let (mut effects, mut errors) = (Vec::new(), Vec::new());
         for (index, Change { key, action }) in changes.iter().enumerate() {
             let effect = match action {
-                Action::Write { object, mode } => planner.write(key, object, *mode),
-                Action::Delete(options) => planner.delete(key, options),
+                Action::Write { object, mode } => builder.write(key, object, *mode),
+                Action::Delete(options) => builder.delete(key, options),
             };
             match effect {
                 Ok(effect) => effects.push(effect),
                 Err(error) => errors.push((index, error)),
             }
         }
-        if errors.is_empty() { Ok((planner.plan, effects)) } else { Err(Refused::Changes(errors)) }
+        if errors.is_empty() { Ok((builder.plan, effects)) } else { Err(Refused::Changes(errors)) }
     }
 }
 
@@ -138,15 +142,17 @@ fn repeated(revision: Revision, changes: &[Change]) -> Committed {
     Committed { revision, effects: changes.iter().map(effect).collect(), unstored: Vec::new() }
 }
 
-struct Planner<'a> {
+/// Adds the changes of a transaction to its plan, one object at a time.
+struct PlanBuilder<'a> {
     reader: &'a Reader,
-    /// That of the author.
+    /// The time of the write, in milliseconds since 1970.
     time: u64,
+    /// The name of the program that writes, for `managedFields`.
     manager: &'a str,
     plan: WritePlan,
 }
 
-impl Planner<'_> {
+impl PlanBuilder<'_> {
     fn deletion_step(&self, object: &Record) -> DeletionStep {
         deletion_step(object, &creation_time(self.time))
     }
@@ -156,6 +162,7 @@ impl Planner<'_> {
         let left = remaining_dependents(self.reader, key, &self.plan.changed)?;
         self.plan.compare.push(unchanged(&object));
         left.guard.into_iter().for_each(|condition| self.plan.add_condition(condition));
+
         match self.deletion_step(&object) {
             DeletionStep::Delete => {
                 self.plan.ops.extend(left.keys.into_iter().chain([object.key]).map(|key| Op::Delete { key }));
@@ -183,11 +190,12 @@ impl Planner<'_> {
                 return self.plan.put(self.reader, &next, None).map(|_| Effect::Created);
             }
         };
+
         admission::protect(key.kind, &key.name, Operation::Update)?;
         let current = Current::of(key.kind, record)?;
         let next = self.next(object, &current)?;
         if next == current.resource {
-            // The transaction must not delete its tier.
+            // The object needs no write, but its conditions still apply: the transaction must not delete its tier.
             return self.plan.keep(self.reader, &next, Some(&current.record)).map(|()| Effect::Unchanged);
         }
         self.plan.put(self.reader, &next, Some(&current.record)).map(|_| Effect::Configured)
@@ -200,8 +208,10 @@ impl Planner<'_> {
         if !version.is_empty() && version != current.record.mod_revision.to_string() {
             return Err(Status::conflict(current.resource.kind(), &current.resource.meta().name).into());
         }
+
         let (mut resource, _) = object.clone().accept(Some(&current.resource))?;
         keep_unknown_fields(&mut resource, &current.resource)?;
+
         let (metadata, stored) = (resource.meta_mut(), current.resource.meta());
         if metadata.finalizers.is_empty() {
             metadata.finalizers.clone_from(&stored.finalizers);
@@ -209,6 +219,7 @@ impl Planner<'_> {
         if metadata.owner_references.is_empty() {
             metadata.owner_references.clone_from(&stored.owner_references);
         }
+
         // The nodes and other programs write the status.
         let resource = admission::keep_omitted_status(resource, &current.resource)?;
         let mut next = admission::update(resource, &current.resource)?;

@@ -1,7 +1,8 @@
-//! Begins a trial, and ends it by a decision.
+//! Begins a trial, and ends it by a confirmation or an abort.
 //!
-//! A confirmation writes the objects in the revision that ends the trial. It compares the revisions that the objects had when the
-//! trial began. So a write that this node accepted before it knew the trial is not lost.
+//! The start of a trial stores only a Trial object, which contains the tried objects, and the [`OpenTrial`] record. The hosts enforce the
+//! tried objects from there. A confirmation writes these objects in the revision that ends the trial. It is refused if one of them has
+//! changed since the trial began, so a write that this node accepted before it knew the trial is not lost.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +23,7 @@ use crate::error::ApiError;
 use crate::open_trial::{self, OpenTrial};
 use crate::options::{Freshness, WriteOptions};
 
-/// Ended trials that stay in the store, for the operator.
+/// Upper limit for the ended trials that stay in the store, where the operator can read them.
 const ENDED_KEPT: usize = 20;
 
 /// The size of the ended trials that stay. Each has a copy of its objects.
@@ -46,7 +47,8 @@ impl Write<'_> {
         let trial = opened(trial, &self.author)?;
         let object = ResourceKey::global(Kind::Trial, &trial.metadata.name);
         let key = Key::from(object.path());
-        // The tests of a trial have no condition, so they need the current policy. A dry run always has it.
+
+        // No condition of the write notices that the PolicyTests ran on an old policy, so catch up first. A dry run always does that.
         if !options.dry_run {
             self.registry.wait_until_fresh(Freshness::Latest).await?;
         }
@@ -64,7 +66,8 @@ impl Write<'_> {
         })
     }
 
-    /// The plan that stores a trial, if there is no other one and its objects could be written now. These are not written.
+    /// The plan that stores a trial, and the stored form of the Trial. Refuses the trial if another one is open, or if its objects could
+    /// not be written at present. The plan does not write these objects.
     pub(super) fn plan_start(
         &self,
         trial: &Trial,
@@ -80,8 +83,11 @@ impl Write<'_> {
         if reader.get(&Key::from(resource.key().path()))?.is_some() {
             return Err(Status::already_exists(Kind::Trial, name).into());
         }
+
         let (tried, effects) = self.plan_changes(changes, options)?;
-        // The hosts must try the settings that they will have after the confirmation.
+
+        // New labels of an endpoint can select other settings for its Node. The hosts must try the settings that they will have after the
+        // confirmation, so such Nodes become part of the trial.
         let nodes = tried.nodes_with_other_settings(reader)?;
         if !nodes.is_empty() {
             let (mut trial, mut changes) = (trial.clone(), changes.to_vec());
@@ -94,6 +100,7 @@ impl Write<'_> {
                 .map_err(|errors| Status::invalid(Kind::Trial, name, &errors))?;
             return self.plan_start(&trial, &changes, hosts, options);
         }
+
         if let Some(index) = effects.iter().position(|effect| *effect == Effect::Deleting) {
             let key = &changes[index].key;
             let why = "a trial cannot delete an object that has finalizers: remove them first";
@@ -106,6 +113,8 @@ impl Write<'_> {
             let why = "nothing differs from the stored objects, so there is nothing to try";
             return Err(Status::conflict_because(Kind::Trial, name, why).into());
         }
+
+        // The record of the trial has the present revision of each object, which the confirmation compares.
         let revisions = tried.compare.iter().filter_map(|compare| match compare {
             Compare::ModRevision { key, equals } if tried.changed.contains_key(key) => {
                 Some((key.as_str()?.to_owned(), equals.0))
@@ -122,6 +131,7 @@ impl Write<'_> {
             leaves_nodes: !self.labels_nodes,
             other: Other::new(),
         };
+
         plan.compare
             .extend(tried.compare.into_iter().chain([Compare::Absent { key: Key::from(OPEN_TRIAL) }]));
         plan.ops.push(record_store::put(Key::from(OPEN_TRIAL), &open)?);
@@ -130,7 +140,7 @@ impl Write<'_> {
         Ok((plan, value))
     }
 
-    /// A trial whose time is over does not count: the guard ends it.
+    /// Refuses the trial `next` while another one is open. A trial whose time is over does not count, because the guard ends it.
     fn refuse_second_trial(&self, next: &str) -> Result<(), ApiError> {
         let Some(open) = open_trial::read(self.registry.reader())? else { return Ok(()) };
         let left = self.registry.trial_clock().time_left(&open);
@@ -149,6 +159,7 @@ impl Write<'_> {
         let (_, mut trials) =
             self.registry.reader().list(&Key::from(ResourceKey::prefix(Kind::Trial, None)))?;
         trials.sort_by_key(|trial| std::cmp::Reverse(trial.create_revision));
+
         let mut bytes = 0;
         let kept = trials.iter().take(ENDED_KEPT - 1).take_while(|trial| {
             bytes += trial.value.len();
@@ -170,10 +181,12 @@ impl Write<'_> {
             _ => TrialPhase::Aborted,
         });
         next.value.status.ended_by.clone_from(&self.author.name);
+
         if open_trial::read(self.registry.reader())?.is_some_and(|open| open.value.leaves_nodes) {
             self = self.without_nodes();
         }
         self.author = self.with_reason_of_start(self.author.clone())?;
+
         let object = ResourceKey::global(Kind::Trial, &next.value.metadata.name);
         let plan = || {
             let open =
@@ -187,6 +200,7 @@ impl Write<'_> {
             }
             Ok((plan, ()))
         };
+
         let (Outcome::Committed { revision, .. } | Outcome::Unstored { revision, .. }) =
             self.run(Some(&object), false, plan).await.map_err(Refused::into_first)?;
         self.written_at(&next.key, revision)
@@ -206,6 +220,7 @@ impl Write<'_> {
                 return Err(self.changed_since(open, &key));
             }
         }
+
         let why = match self.plan_changes(changes, options) {
             Ok((plan, _)) => {
                 let Some(node) = plan.nodes_with_other_settings(reader)?.pop() else { return Ok(plan) };
@@ -217,18 +232,22 @@ impl Write<'_> {
             }
             Err(refused) => refused.into_first(),
         };
+
+        // The objects could be written when the trial began. If one that they need was deleted since, name the user who did that.
         for needed in changes.iter().flat_map(Change::required_objects) {
             let key = Key::from(needed.path());
             if reader.get(&key)?.is_none() && changes.iter().all(|change| change.key != needed) {
                 return Err(self.changed_since(open, &key));
             }
         }
+
         let why = Message::from("the objects cannot be written any more, because others have changed: ")
             .then(why.status().text());
         Err(Status::conflict_because(Kind::Trial, &open.value.name, &why).into())
     }
 
-    /// Adds the reason and the user of the beginning of the trial, because the history of its objects has only the decision.
+    /// Adds the reason for the trial, and the user who started it, to the author of the decision. The history of the objects shows only the
+    /// revision of the decision.
     fn with_reason_of_start(&self, mut author: Author) -> Result<Author, ApiError> {
         let Some(open) = open_trial::read(self.registry.reader())? else { return Ok(author) };
         let Some(start) = self.registry.reader().author(open.revision)? else { return Ok(author) };
@@ -283,7 +302,7 @@ fn distinct_reasons(start: &str, decision: &str) -> Vec<String> {
     reasons.into_iter().filter(|reason| !reason.is_empty()).map(str::to_owned).collect()
 }
 
-/// The first state of a trial.
+/// Admits a new Trial, and gives it the status of an open one.
 pub(super) fn opened(trial: Trial, author: &Author) -> Result<Trial, ApiError> {
     let AnyResource::Trial(mut trial) = admission::create(trial.into(), &new_metadata(author.time))? else {
         return Err(Status::internal("a trial became another kind").into());

@@ -1,4 +1,5 @@
-//! Marks a trial as expired when its time is over. The hosts do not need this: each has its own timer.
+//! Marks the open trial as expired in the store when its time is over. The hosts do not depend on this: each has its own timer, and reverts
+//! the trial by itself.
 
 use std::time::Duration;
 
@@ -15,10 +16,10 @@ use crate::expired_protection;
 use crate::open_trial::{self, OpenTrial};
 use crate::registry::{Current, Registry};
 
-/// Between two looks at the open trial. The age of a trial is measured from the first one.
+/// How often the task reads the open trial. This member measures the age of a trial from the first read.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The same without a trial, in case its record could not be read.
+/// The longest sleep while no trial is open. A new trial wakes the task at once, so this matters only if its record could not be read.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// How long the leader waits after the time limit, for a confirmation that is on its way.
@@ -30,6 +31,7 @@ pub async fn run(registry: Registry, node_name: String) {
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut record =
         RecordStore::new(registry.raft().clone(), registry.reader().clone()).watch(OPEN_TRIAL.into());
+
     loop {
         ticks.tick().await;
         let Ok(Some(trial)) = open_trial::read(registry.reader()) else {
@@ -41,10 +43,12 @@ pub async fn run(registry: Registry, node_name: String) {
             }
             continue;
         };
+
         let is_over = registry.trial_clock().age(&trial) >= trial.value.time_limit() + LEADER_DELAY;
         if !is_over || !registry.raft().status().is_leader() {
             continue;
         }
+
         let author = author::node(&node_name, "no decision about a trial");
         match expire(&registry, &author, &trial).await {
             Ok(()) => tracing::info!("trial {} has ended without a decision", trial.value.name),
@@ -77,15 +81,15 @@ pub async fn expire(
         Ok(Current { resource: AnyResource::Trial(mut trial), record }) => {
             trial.status.phase = Some(TrialPhase::Expired);
             trial.status.reason = "there was no decision in time".to_owned();
-            plan = ending(
-                open,
-                Versioned { value: trial, key: record.key, revision: record.mod_revision },
-                author.time,
-            )?;
+            let expired = Versioned { value: trial, key: record.key, revision: record.mod_revision };
+            plan = ending(open, expired, author.time)?;
             plan.ops.extend(expired_protection::writes(registry, &open.value)?);
         }
         // Without its object, the trial cannot be shown. It must still not block other clients.
-        _ => (plan.compare, plan.ops) = (vec![open.unchanged()], vec![Op::Delete { key: open.key.clone() }]),
+        _ => {
+            plan.compare = vec![open.unchanged()];
+            plan.ops = vec![Op::Delete { key: open.key.clone() }];
+        }
     }
     let author = Author { request: None, ..author.clone() };
     Commit::new(registry, author, open.key.clone()).send(plan).await.map(drop)

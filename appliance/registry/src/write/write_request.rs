@@ -101,8 +101,10 @@ impl<'a> WriteRequest<'a> {
         Author { request: Some(id), ..self.author.clone() }
     }
 
-    /// Only the activation has the request id, so an interrupted upload does not use it up. After an error, a deletion would
-    /// probably wait for a quorum too, so the parts are left to the leader.
+    /// Uploads a command that is too large for one log entry, activates it, and deletes the parts.
+    ///
+    /// Only the activation has the request id, so an interrupted upload does not use the id up. After an error, a deletion would probably
+    /// wait for a quorum too, so the parts are left for the leader to delete.
     async fn propose_in_parts(&self, command: Vec<u8>, id: RequestId) -> Result<Outcome, ApiError> {
         let parts = upload::store(self.raft, self.reader, &self.author, command).await?;
         let activation = Command::Activate { author: self.author_with(id), parts: parts.clone() };
@@ -126,6 +128,7 @@ impl<'a> WriteRequest<'a> {
         Ok(outcome)
     }
 
+    /// The id of the next transaction. A repeated request gets the same sequence of ids.
     fn next_id(&mut self) -> RequestId {
         let number = self.transactions;
         self.transactions += 1;
@@ -146,7 +149,7 @@ pub(crate) fn read_version(reader: &Reader, key: &Key, revision: Revision) -> Re
     })
 }
 
-/// The store keeps ids longer than results. Only the id is left, so the result is unknown.
+/// The error for a repeated request whose result is unknown. The store keeps ids longer than results, and only the id is left.
 fn result_expired() -> ApiError {
     Status::timeout(
         "a request with this id was processed before, and its result is no longer stored; nothing was changed \

@@ -1,16 +1,18 @@
-//! Encodes and compresses the changes and values of the archive.
+//! Encodes the changes and values of the history's archive with bincode, and compresses them.
 
-use std::io::{self, Read};
+use std::io;
 
 use appliance_storage::Record;
 use bincode::config::{Configuration, Limit, LittleEndian, Varint};
 use bincode::{Decode, Encode};
-use flate2::bufread::ZlibDecoder;
+
+use super::released;
 
 /// Maximum size after decompression. It protects the memory from a damaged record.
 const DECODED_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// The first byte of what is compressed with LZ4. Earlier versions used zlib, which needs much longer for small changes.
+/// The first byte of data that is compressed with LZ4. Data with another first byte comes from an earlier version, which compressed with
+/// zlib. That takes much longer for small changes.
 const LZ4: u8 = 4;
 
 const ENCODING: Configuration<LittleEndian, Varint, Limit<DECODED_BYTES_MAX>> =
@@ -21,28 +23,27 @@ pub(crate) fn encode(stored: impl Encode) -> io::Result<Vec<u8>> {
     Ok([&[LZ4][..], &lz4_flex::compress_prepend_size(&encoded)].concat())
 }
 
-/// Decodes the values of all parts. `None` if they are missing or incomplete.
+/// Joins the records among which the encoded data was divided, and decodes it. `None` if they are missing or incomplete.
 pub(crate) fn decode<T: Decode<()>>(parts: &[Record]) -> Option<T> {
     decode_joined(&parts.iter().map(|part| &*part.value).collect::<Vec<_>>().concat())
 }
 
 fn decode_joined<T: Decode<()>>(compressed: &[u8]) -> Option<T> {
-    let mut encoded = Vec::new();
-    match compressed {
+    let encoded = match compressed {
         [] => return None,
         [LZ4, block @ ..] => {
             let (size, block) = lz4_flex::block::uncompressed_size(block).ok()?;
-            encoded = lz4_flex::decompress(block, size.min(DECODED_BYTES_MAX)).ok()?;
+            lz4_flex::decompress(block, size.min(DECODED_BYTES_MAX)).ok()?
         }
-        _ => {
-            ZlibDecoder::new(compressed).take(DECODED_BYTES_MAX as u64).read_to_end(&mut encoded).ok()?;
-        }
-    }
+        _ => released::decompress(compressed, DECODED_BYTES_MAX)?,
+    };
     bincode::decode_from_slice(&encoded, ENCODING).ok().map(|(stored, _)| stored)
 }
 
 #[test]
 fn change_of_an_earlier_version_can_be_read() {
+    use std::io::Read;
+
     let author = appliance_storage::Author { name: "ana".into(), ..Default::default() };
     let change: super::StoredChange = (author, vec![("a".into(), None, None)]);
     let (encoded, mut zlib) = (bincode::encode_to_vec(&change, ENCODING).unwrap(), Vec::new());

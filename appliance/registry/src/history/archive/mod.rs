@@ -1,14 +1,17 @@
-//! Changes that are older than the history of the store, as ordinary records below [`ARCHIVE`].
+//! Reads the *archive*, which keeps important changes after compaction has removed them from the history of the store. The archive consists
+//! of ordinary records below [`ARCHIVE`], and data that is too large for one record is divided into numbered parts.
 //!
 //! | key | value |
 //! |---|---|
-//! | `changes/REVISION/PART` | the author, and each key with its record before and after; large values are empty |
-//! | `values/WRITTEN/KEY/REPLACED/PART` | a large value of policy, usually as a delta from the value that replaced it |
+//! | `changes/REVISION/PART` | the author, and each key with its record before and after; large values are left empty |
+//! | `values/WRITTEN/KEY/REPLACED/PART` | the large value that `KEY` had from revision `WRITTEN` until revision `REPLACED` |
 //! | `range` | the revisions for which the archive is complete; written after their records, and before older ones are deleted |
 //!
-//! Deltas lead from new values to old ones, and begin at a value in the store. So the oldest ones can be deleted at any time.
+//! A large value, such as a block list, is usually stored as a delta from the value that replaced it. So a chain of deltas begins at a
+//! value in the store and leads to ever older values, and the oldest ones can be deleted at any time.
 
 pub(crate) mod encoding;
+mod released;
 pub(crate) mod writer;
 
 use std::ops::Range;
@@ -30,6 +33,7 @@ const RECORD_BYTES: usize = 200;
 /// The stored form of a change: its author, and each key with its record before and after.
 type StoredChange = (Author, Vec<(Key, Option<Record>, Option<Record>)>);
 
+/// The stored form of a large value.
 #[derive(Encode, Decode)]
 enum StoredValue {
     Whole(Vec<u8>),
@@ -46,7 +50,7 @@ struct RangeRecord {
     large_start: u64,
 }
 
-/// A record with a change or a value.
+/// One record of the archive, which holds a part of a change or of a large value.
 pub(crate) struct Part {
     key: Key,
     /// The revision of the change, or the one that replaced the value.
@@ -95,10 +99,12 @@ pub(crate) fn read(reader: &Reader, revision: Revision) -> Result<Option<PastCha
     }))
 }
 
-/// Reads a change without its records.
+/// Reads the author of a change and the keys that it changed, without their records.
 pub(crate) fn outline(reader: &Reader, revision: Revision) -> Result<Option<Outline>, Fatal> {
     let change = |event: &Arc<Event>| {
         let change = KeyChange::from(&**event);
+
+        // An empty value stands for a large one that is stored separately.
         let omitted = change.value_bytes.filter(|bytes| *bytes == 0).map(|_| LARGE_VALUE_BYTES);
         KeyChange { value_bytes: omitted.or(change.value_bytes), ..change }
     };
@@ -107,7 +113,7 @@ pub(crate) fn outline(reader: &Reader, revision: Revision) -> Result<Option<Outl
     Ok(read(reader, revision)?.map(outline))
 }
 
-/// Adds the value to a record of a change. It stays empty if the history does not have it any more.
+/// Fills in the large value that the archive has left empty in a record. It stays empty if the history does not have it any more.
 pub(crate) fn with_value(reader: &Reader, record: &Record) -> Result<Record, Fatal> {
     let value = match record.value.is_empty() {
         true => read_value(reader, &record.key, record.mod_revision)?.map(Arc::from),
@@ -116,7 +122,8 @@ pub(crate) fn with_value(reader: &Reader, record: &Record) -> Result<Record, Fat
     Ok(Record { value: value.unwrap_or_else(|| record.value.clone()), ..record.clone() })
 }
 
-/// Follows the deltas from the value that a revision wrote to a whole value.
+/// Reads the value that `key` got in the revision `written`. If that is a delta, this follows the chain of newer values until it finds a
+/// whole one, and rebuilds the wanted value from it.
 fn read_value(reader: &Reader, key: &Key, mut written: Revision) -> Result<Option<Vec<u8>>, Fatal> {
     let mut rebuild: Option<Rebuild> = None;
     loop {
@@ -128,6 +135,7 @@ fn read_value(reader: &Reader, key: &Key, mut written: Revision) -> Result<Optio
             },
             stored => stored,
         };
+
         match (stored, &mut rebuild) {
             (None, _) => return Ok(None),
             (Some((StoredValue::Whole(value), _)), None) => return Ok(Some(value)),
@@ -175,7 +183,7 @@ fn parts_under(reader: &Reader, prefix: &str) -> Vec<Part> {
     reader.sizes(&Key::from(prefix)).into_iter().filter_map(part).collect()
 }
 
-/// The revision before the number of the part.
+/// The revision in a key of the archive. It is the segment before the number of the part.
 fn revision_of(key: &Key) -> Option<Revision> {
     key.as_str()?.rsplit('/').nth(1)?.parse().ok().map(Revision)
 }
@@ -184,7 +192,7 @@ fn change_prefix(revision: Revision) -> String {
     format!("{ARCHIVE}changes/{:020}/", revision.0)
 }
 
-/// The key of an object begins with a slash.
+/// The prefix of the parts of a large value. It needs no slash before `key`, which begins with one.
 fn value_prefix(key: &Key, written: Revision) -> String {
     format!("{ARCHIVE}values/{:020}{key}/", written.0)
 }

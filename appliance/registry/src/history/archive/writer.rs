@@ -1,4 +1,5 @@
-//! Adds changes to the archive and deletes old ones, in several transactions.
+//! Adds changes to the history's archive and deletes old ones, in several transactions. The leader does this before each compaction. The
+//! header of the parent module describes the records.
 
 use std::io;
 
@@ -19,13 +20,16 @@ const PART_BYTES_MAX: usize = 256 * 1024;
 /// Maximum number of records in a transaction.
 const BATCH_RECORDS_MAX: usize = 500;
 
-/// The transactions fail if another leader has changed the range meanwhile.
+/// Collects the operations of one compaction, and commits them in batches. Each transaction fails if another leader has changed the range
+/// of the archive meanwhile.
 pub(crate) struct Writer<'a> {
     store: &'a RecordStore,
     author: Author,
-    /// Whether all members can read values that are not part of their change.
+    /// Whether large values get records of their own. That requires a feature level at which all members can read such records.
     separates_values: bool,
+    /// The range of the archive when the writer was created.
     range: RangeRecord,
+    /// The revision of the record of that range, which each transaction compares.
     range_revision: Revision,
     batch: Vec<Op>,
     batch_bytes: usize,
@@ -57,6 +61,7 @@ impl Writer<'_> {
             None => Err(io::Error::other("another leader has compacted the history")),
         };
         let encoded = tokio::task::spawn_blocking(read).await.unwrap_or_else(|error| Err(error.into()));
+
         for (prefix, encoded) in encoded.map_err(|error| RecordStoreError::Refused(error.to_string()))? {
             for (number, part) in encoded.chunks(PART_BYTES_MAX).enumerate() {
                 let put = Op::Put { key: format!("{prefix}{number:04}").into(), value: part.to_vec() };
@@ -66,7 +71,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Records that the archive is complete up to `end`, and deletes the surplus.
+    /// Records that the archive is complete up to `end`, and then deletes `surplus`, the records that are no longer retained.
     pub(crate) async fn finish(
         mut self,
         retained: Retained,
@@ -80,13 +85,15 @@ impl Writer<'_> {
             large_start: retained.large.0.max(self.range.large_start),
         };
         self.range_revision = self.txn(vec![record_store::put(range_key(), &range)?]).await?;
+
+        // A deletion counts with the size of its value, because the store's reply contains that value and has a size limit.
         for Part { key, bytes, .. } in surplus {
-            // The reply has the deleted value, and its size is limited.
             self.push(Op::Delete { key }, bytes).await?;
         }
         self.flush().await
     }
 
+    /// Adds an operation to the batch, and commits the batch if it is full.
     async fn push(&mut self, op: Op, bytes: usize) -> Result<(), RecordStoreError> {
         self.batch.push(op);
         self.batch_bytes += bytes;
@@ -117,6 +124,7 @@ impl Writer<'_> {
 /// The encoded change and its large values, each with the prefix of its keys.
 fn encode_change(change: PastChange, separates_values: bool) -> io::Result<Vec<(String, Vec<u8>)>> {
     let is_separate = |record: &Record| separates_values && record.value.len() >= LARGE_VALUE_BYTES;
+
     let mut encoded = Vec::new();
     for event in &change.events {
         if let Some(before) = event.before.as_ref().filter(|before| is_separate(before)) {
@@ -125,6 +133,8 @@ fn encode_change(change: PastChange, separates_values: bool) -> io::Result<Vec<(
             encoded.push((prefix, encode(replaced_value(before, event))?));
         }
     }
+
+    // The change itself has an empty value in place of each separate one.
     let omit = |record: &Option<Record>| {
         let record = record.clone()?;
         Some(if is_separate(&record) { Record { value: [].into(), ..record } } else { record })
@@ -136,7 +146,10 @@ fn encode_change(change: PastChange, separates_values: bool) -> io::Result<Vec<(
     Ok(encoded)
 }
 
-/// A delta needs its base as a separate value. A whole value now and then bounds the time of a read.
+/// The stored form of the large value that `event` has replaced: a delta from the new value, or else the whole value.
+///
+/// A delta needs a base that is large too, because only large values can be found by their key. Every [`DELTAS_MAX`]th version is stored
+/// whole, which limits the length of the chain that a read must follow.
 fn replaced_value(before: &Record, event: &Event) -> StoredValue {
     let base = event.after.as_ref().filter(|after| after.value.len() >= LARGE_VALUE_BYTES);
     let base = base.filter(|_| !before.version.is_multiple_of(DELTAS_MAX as u64));
