@@ -1,4 +1,7 @@
-//! What a node can know about wall clocks. A device without a battery starts in 1970, and any clock can be set wrong.
+//! Helpers for wall clocks that may be wrong. A device without a battery starts in 1970, and any clock can be set wrong.
+//!
+//! A time before [`EARLIEST`] is *impossible*, and shows that the clock was not set. Two clocks *agree* if they differ by at most
+//! [`TOLERANCE`].
 
 use appliance_dataplane::test_clock;
 pub(crate) use appliance_resources::expiry::EARLIEST;
@@ -10,7 +13,7 @@ use time::macros::format_description;
 /// at the wrong time.
 const TOLERANCE: time::Duration = time::Duration::minutes(10);
 
-/// The revisions that are searched for a possible time. The latest ones may be those of this host.
+/// How many of the newest revisions are searched for a possible time. The very latest may have been written with this host's own clock.
 const REVISIONS_READ: usize = 256;
 
 /// The time of a clock that was sent in milliseconds since 1970.
@@ -23,7 +26,8 @@ pub(crate) fn agree(one: OffsetDateTime, other: OffsetDateTime) -> bool {
     (one - other).abs() <= TOLERANCE
 }
 
-/// The time for the expiry of credentials. An impossible clock would accept expired ones, so then the latest write counts.
+/// The time with which expiry dates are compared. That is `now`, unless `now` is impossible: such a clock would accept expired credentials,
+/// so the time of the latest write with a possible time counts instead.
 pub fn for_expiry(reader: &Reader, now: OffsetDateTime) -> OffsetDateTime {
     if now >= EARLIEST {
         return now + test_clock::skipped("expiry");
@@ -38,12 +42,13 @@ pub(crate) fn show(time: OffsetDateTime) -> String {
     time.format(format_description!("[year]-[month]-[day] [hour]:[minute] UTC")).unwrap_or_default()
 }
 
-/// Which of two clocks that disagree is wrong: the impossible one, or the one that fewer `others` agree with. `None` if that is unknown.
+/// Decides which of two named clocks that disagree is wrong, and returns its name. That is the impossible one, or else the one with which
+/// fewer of the `others` agree. `None` for a tie.
 pub fn wrong_one<'a>(clocks: [(&'a str, OffsetDateTime); 2], others: &[OffsetDateTime]) -> Option<&'a str> {
-    let [one, other] = clocks.map(|(name, time)| {
-        ((time >= EARLIEST, others.iter().filter(|other| agree(time, **other)).count()), name)
-    });
-    (one.0 != other.0).then(|| one.min(other).1)
+    let credibility = |time| (time >= EARLIEST, others.iter().filter(|other| agree(time, **other)).count());
+    let [(first, first_name), (second, second_name)] = clocks.map(|(name, time)| (credibility(time), name));
+
+    (first != second).then_some(if first < second { first_name } else { second_name })
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Reads the name, kernel and addresses of this host, and raises the limit on open files.
+//! Reads facts about this host from the kernel: its name, its addresses, its memory and its SSH ports. It also raises the limit on open
+//! files.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -11,14 +12,15 @@ use appliance_resources::host::nat::NatRule;
 use appliance_resources::packet::TCP;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Documentation addresses (RFC 5737, RFC 3849). They use the default route and belong to no host.
+/// Destinations for finding the default route. They are documentation addresses (RFC 5737, RFC 3849), which belong to no host.
 const REMOTE_ADDRESSES: [IpAddr; 2] =
     [IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1))];
 
 /// Nothing is sent to this port.
 const ANY_PORT: u16 = 9;
 
-/// Each line has an address, the index of its interface, its prefix length, its scope and its flags.
+/// The kernel's table of IPv6 addresses. Each line has an address, the index of its interface, its prefix length, its scope and its flags,
+/// all in hexadecimal.
 const IPV6_ADDRESSES: &str = "/proc/self/net/if_inet6";
 /// `IFA_F_TEMPORARY`.
 const TEMPORARY: u128 = 0x01;
@@ -39,8 +41,8 @@ pub fn kernel() -> String {
     format!("{} {}", uname.sysname().to_string_lossy(), uname.release().to_string_lossy())
 }
 
-/// The hardware addresses of the network cards; in a container, those of the virtual interfaces. systemd derives the address of a
-/// virtual interface from the machine id, which a copied disk has too.
+/// The hardware addresses of the physical network cards. Those of virtual interfaces count only if there is no card, as in a container:
+/// systemd derives them from the machine id, which a copied disk has too.
 pub fn hardware_addresses() -> BTreeSet<String> {
     let all = interfaces()
         .unwrap_or_default()
@@ -48,6 +50,7 @@ pub fn hardware_addresses() -> BTreeSet<String> {
         .filter_map(|(name, interface)| Some((name, interface.hardware?)));
     let (cards, others): (Vec<_>, Vec<_>) =
         all.partition(|(name, _)| Path::new("/sys/class/net").join(name).join("device").exists());
+
     if cards.is_empty() { others } else { cards }.into_iter().map(|(_, address)| address).collect()
 }
 
@@ -71,7 +74,8 @@ fn stable(address: IpAddr) -> Option<IpAddr> {
     stable_in(&std::fs::read_to_string(IPV6_ADDRESSES).unwrap_or_default(), address).map(IpAddr::V6)
 }
 
-/// `address` unless it is temporary; then the most similar global address of its interface that is not.
+/// Returns `address`, unless `table` marks it as temporary. Then the result is the permanent global address of the same interface that
+/// shares the longest prefix with it.
 fn stable_in(table: &str, address: Ipv6Addr) -> Option<Ipv6Addr> {
     let row = |line: &str| {
         let numbers: Vec<u128> =
@@ -79,12 +83,14 @@ fn stable_in(table: &str, address: Ipv6Addr) -> Option<Ipv6Addr> {
         <[u128; 5]>::try_from(numbers).ok()
     };
     let rows: Vec<[u128; 5]> = table.lines().filter_map(row).collect();
+
     let temporary =
         rows.iter().find(|[found, .., flags]| *found == address.to_bits() && flags & TEMPORARY != 0);
-    let Some([_, own, ..]) = temporary else { return Some(address) };
+    let Some([_, its_interface, ..]) = temporary else { return Some(address) };
+
     rows.iter()
         .filter(|[_, interface, _, scope, flags]| {
-            interface == own && *scope == 0 && flags & (TEMPORARY | UNUSABLE) == 0
+            interface == its_interface && *scope == 0 && flags & (TEMPORARY | UNUSABLE) == 0
         })
         .min_by_key(|[found, ..]| found ^ address.to_bits())
         .map(|[found, ..]| Ipv6Addr::from_bits(*found))
@@ -120,7 +126,7 @@ pub fn memory_bytes() -> u64 {
     (system.totalram as u64).saturating_mul(system.mem_unit.into())
 }
 
-/// The DNAT rules of other programs. None if they cannot be read.
+/// The DNAT rules of other programs. Empty if they cannot be read.
 pub fn nat_rules() -> Vec<NatRule> {
     NatReader::open().and_then(|mut reader| reader.rules()).unwrap_or_default()
 }
@@ -128,12 +134,14 @@ pub fn nat_rules() -> Vec<NatRule> {
 /// The ports of the SSH server, and those that are redirected to it: at least one. This can block for some seconds.
 pub fn ssh_ports() -> BTreeSet<u16> {
     let (redirections, others): (Vec<_>, Vec<_>) = nat_rules().into_iter().partition(NatRule::is_redirection);
-    let own = ssh::find(&others.iter().flat_map(NatRule::published).map(|(_, port, _)| port).collect());
-    let outer = redirections
+    let published = others.iter().flat_map(NatRule::published).map(|(_, port, _)| port).collect();
+    let listening = ssh::find(&published);
+
+    let redirected = redirections
         .iter()
         .flat_map(NatRule::published)
-        .filter(|(protocol, _, to)| *protocol == TCP && own.contains(to));
-    own.iter().copied().chain(outer.map(|(_, port, _)| port)).take(ssh::PORTS_MAX).collect()
+        .filter(|(protocol, _, to)| *protocol == TCP && listening.contains(to));
+    listening.iter().copied().chain(redirected.map(|(_, port, _)| port)).take(ssh::PORTS_MAX).collect()
 }
 
 #[cfg(test)]

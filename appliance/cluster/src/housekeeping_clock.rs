@@ -15,7 +15,7 @@ use crate::clock::{self, EARLIEST};
 /// A jump of the wall clock counts as a correction after this time.
 const SETTLE_TIME: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The revisions that are searched for a jump at the start.
+/// How many of the newest revisions are searched for a jump of the clock when the node starts.
 const REVISIONS_READ: usize = 256;
 
 /// Clones share their state.
@@ -43,8 +43,9 @@ impl HousekeepingClock {
     }
 }
 
-/// The time of the last write that no recent jump can have changed. Each long pause between two writes of the last day can be such a
-/// jump. `writes` begins with the newest.
+/// The time of the last write that no recent jump of a clock can have changed. `writes` has the times of the writes, the newest first.
+///
+/// Each long pause between two writes of the last day may really be a jump, so the result is the earliest time before such a pause.
 fn trusted_write(writes: &[OffsetDateTime]) -> Option<OffsetDateTime> {
     let mut possible = writes.iter().copied().filter(|time| *time >= EARLIEST);
     let newest = possible.next()?;
@@ -75,6 +76,8 @@ impl State {
         State { anchor: (time, instant), offset: (time::Duration::ZERO, instant) }
     }
 
+    /// Returns the earlier of the wall clock and the trusted time. The wall clock becomes the trusted time once its offset has been steady
+    /// for [`SETTLE_TIME`], or if the trusted time is impossible.
     fn read(&mut self, wall: OffsetDateTime, instant: Instant) -> OffsetDateTime {
         let trusted = self.anchor.0 + (instant - self.anchor.1);
         let (offset, since) = self.offset;

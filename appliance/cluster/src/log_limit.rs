@@ -8,7 +8,7 @@ const LINES_MAX: u32 = 60;
 
 const PERIOD: Duration = Duration::from_secs(60);
 
-/// Counts the lines of one kind.
+/// Counts the lines of one kind. It holds the start of the current period, and the number of lines since.
 #[derive(Debug)]
 pub struct LogLimit(Mutex<(Instant, u32)>);
 
@@ -25,12 +25,13 @@ impl LogLimit {
     }
 
     fn allows_at(&self, now: Instant) -> bool {
-        let mut lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if now.saturating_duration_since(lines.0) > PERIOD {
-            *lines = (now, 0);
+        let (start, lines) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if now.saturating_duration_since(*start) > PERIOD {
+            (*start, *lines) = (now, 0);
         }
-        lines.1 = lines.1.saturating_add(1);
-        lines.1 <= LINES_MAX
+
+        *lines = lines.saturating_add(1);
+        *lines <= LINES_MAX
     }
 }
 

@@ -1,4 +1,7 @@
-//! The sender of a request.
+//! The authenticated sender of an API request: who it is ([`Identity`]), how it has proved that ([`Proof`]), and from where it connects.
+//!
+//! A valid signature alone gives no rights. Each client certificate also names a record in the store, its [`Anchor`], and is accepted only
+//! while that record allows it. That is how certificates are revoked.
 
 use std::time::Instant;
 
@@ -15,17 +18,19 @@ pub enum Identity {
     User { name: String, role: Role },
 }
 
-/// The record with which a client certificate is revoked. The certificate has it as its organisational unit.
+/// The record in the store on which a client certificate depends. The certificate names it in its organisational unit, for example
+/// `credential:0123456789` or `generation:2`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Anchor {
-    /// The credential with this id.
+    /// The certificate is valid while the credential with this id exists.
     Credential(String),
-    /// The member in the URI of the certificate, as long as it has this `admin_generation`. Without a URI, there is no record.
+    /// The certificate is that of an `admin.kubeconfig`. It is valid while the member in its URI has this `admin_generation`. A certificate
+    /// without a URI depends on no record.
     Member { generation: u32 },
 }
 
 impl Anchor {
-    /// Certificates of older versions have no unit.
+    /// The anchor of a certificate without a unit, which includes all certificates of older versions.
     pub const FIRST: Anchor = Anchor::Member { generation: 0 };
 
     pub(crate) fn to_unit(&self) -> Option<String> {
@@ -36,7 +41,7 @@ impl Anchor {
         }
     }
 
-    /// An unknown unit names a credential that does not exist.
+    /// Parses the organisational unit of a certificate. An unknown unit counts as the id of a credential that does not exist.
     pub(crate) fn from_unit(unit: Option<&str>) -> Anchor {
         let Some(unit) = unit else { return Anchor::FIRST };
         match unit.strip_prefix("generation:").and_then(|number| number.parse().ok()) {
@@ -65,7 +70,7 @@ pub struct Caller {
     /// The URI in a member's certificate, which names the member.
     pub member: Option<String>,
     pub proof: Proof,
-    /// Set by the authentication of each request.
+    /// Where the rights of the caller come from. The authentication of each request sets it.
     pub provenance: Provenance,
     /// When its connection was accepted.
     pub connected: Instant,
@@ -94,7 +99,7 @@ impl Caller {
         }
     }
 
-    /// Whether it is root, or the user of the node, at the Unix socket.
+    /// Whether the caller is root, or the user of the node, and connects over the Unix socket.
     pub fn is_at_socket(&self) -> bool {
         self.is_local && self.proof == Proof::Connection && self.identity != Identity::Anonymous
     }

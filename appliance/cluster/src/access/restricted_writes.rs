@@ -1,7 +1,8 @@
-//! What a restricted host may write: its member record, its addresses, its DNAT rules, its Disarm, and once its Node.
+//! Limits what a restricted host can write. An attacker may control such a host, so it may write only the records about itself: its member
+//! record, its addresses, its network, its Disarm, and its Node if that does not exist yet.
 //!
-//! The member that the host follows never proposes the command of the host. It builds a new one from the parts that the host may
-//! choose, so a field that is added later is not writable by accident.
+//! The host sends its writes to the member that it follows. That member never proposes the command as it came. It builds a new one from the
+//! fields that the host may choose, so a field that is added later is not writable by accident.
 
 use appliance_resources::{AnyResource, Disarm, Kind, Node, NodeSpec, ObjectMeta, ResourceKey};
 use appliance_storage::{Author, Command, Compare, Edit, Key, Op, Reader, RequestId};
@@ -15,10 +16,10 @@ use crate::records::record_store::{self, Versioned};
 use crate::records::reported_addresses::{self, AddressRecord};
 use crate::records::{self, MemberId, MemberRecord, new_metadata};
 
-/// Conditions of one write.
+/// Upper limit for the conditions of one write.
 const COMPARES_MAX: usize = 4;
 
-/// Each text in a member's record, and the reason of a write.
+/// Upper limit for the length of each text in a member's record, and of the reason of a write.
 const TEXT_CHARS_MAX: usize = 256;
 
 type Refusal = Box<dyn std::error::Error>;
@@ -37,10 +38,11 @@ fn rebuild_txn(reader: &Reader, sender: MemberId, command: Command) -> Result<Co
     let member = member.filter(|member| !member.value.leaving).ok_or("it is no member")?;
     // The write ends with the membership, and must not undo a change of the record.
     compare.push(member.unchanged());
-    let then = vec![own_record(reader, &member, op, &mut compare)?];
+    let then = vec![rebuild_op(reader, &member, op, &mut compare)?];
     Ok(Command::Txn { author: author_of(&member.value, &sent), compare, then, otherwise: Vec::new() })
 }
 
+/// The author, the conditions and the only operation of a command. `None` if the command does more, or if its conditions are expensive.
 fn single_write(command: Command) -> Option<(Author, Vec<Compare>, Op)> {
     let (author, compare, then, otherwise) = match command {
         Command::Txn { author, compare, then, otherwise } => {
@@ -50,12 +52,14 @@ fn single_write(command: Command) -> Option<(Author, Vec<Compare>, Op)> {
         Command::Bulk { .. } | Command::Compact { .. } | Command::Activate { .. } => return None,
     };
     let [Edit::Op(op)] = <[Edit; 1]>::try_from(then).ok()? else { return None };
-    // Each member would have to read a whole prefix.
+
+    // For `NoneNewer`, each member would have to read a whole prefix.
     let is_cheap =
         compare.len() <= COMPARES_MAX && !compare.iter().any(|one| matches!(one, Compare::NoneNewer { .. }));
     (is_cheap && otherwise.is_empty()).then_some((author, compare, op))
 }
 
+/// The author of the rebuilt command. The host chooses only the reason and the input of the request id.
 fn author_of(member: &MemberRecord, sent: &Author) -> Author {
     let reason: String =
         sent.reason.chars().filter(|letter| !letter.is_control()).take(TEXT_CHARS_MAX).collect();
@@ -71,7 +75,8 @@ fn author_of(member: &MemberRecord, sent: &Author) -> Author {
     }
 }
 
-fn own_record(
+/// Rebuilds an operation from the fields that the host may choose, and refuses it unless the record belongs to that host.
+fn rebuild_op(
     reader: &Reader,
     member: &Versioned<MemberRecord>,
     op: Op,
@@ -80,6 +85,7 @@ fn own_record(
     let MemberRecord { name, seen, .. } = &member.value;
     let object_key = |kind| Key::from(ResourceKey::global(kind, name).path());
     let (addresses, network) = (reported_addresses::key(name), records::network_key(name));
+
     Ok(match op {
         Op::Delete { key } if key == addresses || key == network => Op::Delete { key },
         Op::Put { key, value } if key == addresses => {
@@ -124,7 +130,8 @@ fn own_record(
     })
 }
 
-/// Operators read these texts in their terminals.
+/// Refuses a member record with too many or invalid addresses, or with texts that are not short and printable. Operators read these texts
+/// in their terminals.
 pub(crate) fn check_report(record: &MemberRecord) -> Result<(), String> {
     let MemberRecord { peer, api, resolved, key, version, trusts, issuer, site, hardware, .. } = record;
     let is_plain =
@@ -142,7 +149,7 @@ fn put_object(key: Key, object: AnyResource) -> Result<Op, Refusal> {
     Ok(record_store::put(key, &object)?)
 }
 
-/// The error of serde could repeat text of the host.
+/// Decodes a value of the host. The error has a fixed text, because that of serde could repeat text of the host.
 fn decode<T: DeserializeOwned>(value: &[u8]) -> Result<T, Refusal> {
     records::decode(value).map_err(|_| "its record is not readable".into())
 }

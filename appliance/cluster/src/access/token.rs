@@ -43,7 +43,8 @@ impl Secret {
         hex(&Sha256::digest(self.0))
     }
 
-    /// A secret that only the holder of a token and its cluster can derive from the hash of the real one.
+    /// Derives the secret of [`JoinToken::for_report`] from the hash of the real secret. Only the holder of the token and its cluster know
+    /// that hash.
     fn for_report(hash: &str) -> Secret {
         let mut derived = [0; SECRET_BYTES];
         derived.copy_from_slice(&Sha256::digest(format!("report {hash}"))[..SECRET_BYTES]);
@@ -84,7 +85,8 @@ impl JoinToken {
         Ok(JoinToken { id, secret, pin })
     }
 
-    /// A token that shows the cluster who sends it, but admits no host. So a server that is not fully verified may get it.
+    /// A variant of this token that admits no host, but still shows the cluster that its sender has the real one. A host with a wrong clock
+    /// cannot fully verify the server, and sends this variant to report its problem.
     pub(crate) fn for_report(self) -> JoinToken {
         JoinToken { secret: Secret::for_report(&self.secret.hash()), ..self }
     }

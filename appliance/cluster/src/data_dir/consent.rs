@@ -1,6 +1,11 @@
-//! Remembers that a person has agreed that a join replaces the rules of this host, even if that opens something.
+//! Remembers that a person has agreed that a join replaces the rules of this host, even if that opens something. Without such a *consent*,
+//! the history guard keeps the last rules of the host.
 //!
-//! The file of `join --discard` names the new member. So it has no effect if the join is cancelled, or after the next join.
+//! There are two kinds, each with a file of its own:
+//!
+//! - `join --discard` gives the consent for one join. Its file names the new member, so it has no effect if the join is cancelled, or after
+//!   the next join.
+//! - `reset --for-image` gives the consent for a disk image, whose rules only close a device until it has joined.
 
 use std::path::{Path, PathBuf};
 
@@ -14,12 +19,12 @@ pub fn give(data_dir: &Path, member: MemberId) -> Result<(), FileError> {
     files::write_json(&path(data_dir), &member)
 }
 
-/// An unreadable file is no consent.
+/// Whether the consent was given for this member. An unreadable file is no consent.
 pub fn is_given(data_dir: &Path, member: MemberId) -> bool {
     files::read_json(&path(data_dir)).is_ok_and(|named| named == Some(member))
 }
 
-/// Lets the first cluster that protects this host replace its last rules. They only close the host until it has joined.
+/// Lets the first cluster that protects this host replace the rules of the disk image.
 pub fn give_for_image(data_dir: &Path) -> Result<(), FileError> {
     files::write(&image_path(data_dir), b"")
 }
@@ -28,7 +33,7 @@ pub fn is_given_for_image(data_dir: &Path) -> bool {
     image_path(data_dir).exists()
 }
 
-/// Ends that consent, because the host enforces other rules than those of the image.
+/// Ends the consent for the image, because the host enforces other rules than those of the image.
 pub fn end_for_image(data_dir: &Path) -> Result<(), FileError> {
     files::remove(&image_path(data_dir)).map(drop)
 }

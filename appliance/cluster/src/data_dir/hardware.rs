@@ -1,7 +1,7 @@
-//! `hardware.json`: the network cards of the host on which this member ran first.
+//! `hardware.json`: the hardware addresses of the host on which this member ran first. They help to tell a copied disk from the original.
 //!
-//! A copy of the disk finds other cards. So does a disk in a replaced device, or a board with random addresses. The file therefore
-//! only decides which of two processes of a member is the copy.
+//! A copy of the disk finds other network cards. But so does a disk in a replaced device, or a board with random addresses. Other cards
+//! alone therefore prove nothing, and only decide which of two processes that claim to be one member is the copy.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -17,18 +17,20 @@ struct HardwareFile {
     addresses: BTreeSet<String>,
 }
 
-/// Whether the member ran first on a host with none of these hardware addresses. Writes them if it has not run before.
+/// Whether the member ran first on a host with none of these hardware addresses. At the first run of a member, this saves the addresses.
 pub fn has_moved(data_dir: &Path, member: MemberId, addresses: &BTreeSet<String>) -> bool {
     // The driver of the card may not be loaded yet.
     if addresses.is_empty() {
         return false;
     }
+
     let path = data_dir.join(layout::HARDWARE);
     if let Some(first) =
         files::read_json::<HardwareFile>(&path).ok().flatten().filter(|file| file.member == member)
     {
         return first.addresses.is_disjoint(addresses);
     }
+
     if let Err(error) = files::write_json(&path, &HardwareFile { member, addresses: addresses.clone() }) {
         tracing::warn!("{error}");
     }

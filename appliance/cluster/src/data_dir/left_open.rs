@@ -1,7 +1,7 @@
-//! Remembers that this host has left its cluster with `leave --open`.
+//! Remembers that this host has left its cluster with `leave --open`, and so must accept all traffic.
 //!
-//! A removed node cannot change its copy of the policy, whose blocks apply without an endpoint. So it ignores the copy instead.
-//! The file names the member, and so has no effect after the next join.
+//! A removed node still has its copy of the policy, whose blocks would apply even without an endpoint, and it cannot change that copy. So
+//! this file tells the node to ignore the copy. The file names the member, and so has no effect after the next join.
 
 use std::path::{Path, PathBuf};
 

@@ -21,8 +21,8 @@ use appliance_dataplane::saved_ruleset::REVISION_FILE;
 
 use self::files::{DIRECTORY_MODE, FILE_MODE, FileError, cannot};
 
-/// What a new data directory may contain: a folder of a new file system, and the last ruleset of this host, which
-/// stays when an operator moves everything else out.
+/// What a new data directory may contain: the folder that a new file system has, and the last ruleset of this host, which stays when an
+/// operator moves everything else out.
 const ALLOWED: [&str; 2] = ["lost+found", layout::DATAPLANE];
 
 /// Why the data directory cannot be used.
@@ -96,7 +96,8 @@ impl DataDir {
                 false => drop(files::remove(path)?),
             }
         }
-        // This file says nothing about the revisions of another cluster.
+
+        // The enforced revision belongs to the old cluster, and says nothing about the revisions of another one.
         files::remove(&self.join(layout::DATAPLANE).join(REVISION_FILE))?;
         files::sync(&self.path)?;
         files::remove(&identity).map(drop)
@@ -117,7 +118,7 @@ impl DataDir {
 
 /// Refuses a directory without a lock file that contains files of other programs.
 pub fn refuse_foreign(path: &Path) -> Result<(), DataDirError> {
-    // `/var/lock` and `/run/lock` are folders.
+    // The lock must be a file: `/var` and `/run` have a folder with this name.
     if path.join(layout::LOCK).is_file() {
         return Ok(());
     }

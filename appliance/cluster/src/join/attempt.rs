@@ -1,7 +1,11 @@
-//! Checks the id, the name and the addresses of a node that may join, and builds the transaction that makes it a member.
+//! Builds the transaction that makes a joining node a member, after checking its id, its name and its addresses.
 //!
-//! The transaction is conditional: tokens, ids and names must not have changed since they were checked. So two
-//! concurrent joins cannot use the same token, id or name.
+//! The node's [`Permission`] selects one of three cases. A new host uses a token. A host that has lost its data replaces its old member. A
+//! host that was removed, or that a restore has lost, is readmitted with an approval. A member id that ends gets a *tombstone*, its
+//! [`RemovedRecord`], so that it is never used again.
+//!
+//! The transaction is conditional: tokens, ids and names must not have changed since they were checked. So two concurrent joins cannot use
+//! the same token, id or name.
 
 use appliance_resources::Message;
 use appliance_storage::{Compare, Op};
@@ -17,7 +21,7 @@ use crate::peers::own_addresses::only_loopback;
 use crate::records::record_store::{self, RecordStore, Versioned};
 use crate::records::{self, MemberId, MemberRecord, RemovedRecord, TokenRecord, origins};
 
-/// Names of nodes in the record of a token. Each join writes the record again.
+/// Upper limit for the node names in the record of a token, which each join writes again.
 const TOKEN_USERS_MAX: usize = 16;
 
 /// How often a restricted host can replace its member in an hour. Each time leaves a tombstone for ever.
@@ -59,12 +63,14 @@ impl<'a> JoinAttempt<'a> {
         if is_member {
             return Ok(None);
         }
+
         let name_key = records::name_key(name);
         let name_owner = self.records.get_local::<MemberId>(&name_key)?;
         let name_unchanged = match &name_owner {
             Some(owner) => owner.unchanged(),
             None => Compare::Absent { key: name_key.clone() },
         };
+
         let mut add = AddMember {
             compare: vec![
                 Compare::Absent { key: records::member_key(*id) },
@@ -75,6 +81,7 @@ impl<'a> JoinAttempt<'a> {
             effect: None,
             action: format!("joined as {}member {id}", if candidate.restricted { "restricted " } else { "" }),
         };
+
         let name_owner = name_owner.map(|owner| owner.value);
         match permission {
             Permission::Token(token) => self.use_token(*token, name_owner, candidate, &mut add)?,
@@ -87,7 +94,7 @@ impl<'a> JoinAttempt<'a> {
         Ok(Some(add))
     }
 
-    /// The member under which the cluster knows the host that has the certificate of `old`.
+    /// The stored member that a host with the certificate of `old` replaces. That is `old` itself, unless the cluster has lost it.
     ///
     /// A cluster that returns with older data can have forgotten that `old` has replaced an earlier member of the same name. Only the
     /// cluster can have issued that certificate, so the host takes the place of the earlier member again, if that has the same rights.
@@ -123,7 +130,7 @@ impl<'a> JoinAttempt<'a> {
             });
         }
 
-        // Otherwise a copy of that certificate could take the place again.
+        // Give `old` a tombstone too. Otherwise a copy of its certificate could take the place again.
         let by = format!("member {}, which replaces it", candidate.id);
         let tombstone = RemovedRecord {
             successor: Some(candidate.id),
@@ -234,7 +241,7 @@ impl<'a> JoinAttempt<'a> {
         Ok(())
     }
 
-    /// The new member takes the name of a host that has not returned.
+    /// Removes the host with the same name that has not returned after a recovery, if there is one. The new member takes its name.
     fn remove_absent_namesake(
         &self,
         candidate: &MemberRecord,
@@ -251,7 +258,8 @@ impl<'a> JoinAttempt<'a> {
         Ok(())
     }
 
-    /// Refuses a name that belongs to a member, or whose rights the token may not take. Returns whether the host uses an approval.
+    /// Refuses a name that belongs to a member, that is approved for another host, or that has rights which a shared token must not give to
+    /// a restricted host. Returns whether the host uses an operator's approval.
     fn claim_name(
         &self,
         token: &TokenRecord,
@@ -283,7 +291,8 @@ impl<'a> JoinAttempt<'a> {
         object.map_or(Ok(false), |object| Err(JoinRefusal::NameReserved { name, object, fingerprint }))
     }
 
-    /// Replaces the member `old`, unless it was removed: its certificate is valid for longer than it may be used.
+    /// Replaces the member `old` by the candidate. Refuses that if `old` was removed, because its certificate stays valid after the
+    /// removal.
     fn replace(
         &self,
         old: MemberId,
@@ -303,6 +312,7 @@ impl<'a> JoinAttempt<'a> {
         {
             return Err(JoinRefusal::Removed { old });
         }
+
         add.compare.push(match &member {
             Some(member) => member.unchanged(),
             None => Compare::Absent { key: member_key.clone() },
@@ -311,6 +321,7 @@ impl<'a> JoinAttempt<'a> {
         if candidate.restricted && self.recent_replacements()? >= REPLACEMENTS_PER_HOUR_MAX {
             return Err(JoinRefusal::TooManyReplacements);
         }
+
         // What an operator has decided about the old member holds for the new one, too.
         let key = member.as_ref().map_or(member_key, |member| member.key.clone());
         let member =
@@ -327,6 +338,7 @@ impl<'a> JoinAttempt<'a> {
         };
         add.action.push_str(&format!(", in place of member {old}"));
         add.then.push(record_store::put(records::member_key(candidate.id), &record)?);
+
         let by = format!("member {}, which replaces it", candidate.id);
         let removed =
             RemovedRecord { successor: Some(candidate.id), ..RemovedRecord::of(&member, by, self.now) };
@@ -335,6 +347,7 @@ impl<'a> JoinAttempt<'a> {
         Ok(())
     }
 
+    /// How often a member with this name was replaced in the last hour.
     fn recent_replacements(&self) -> Result<usize, JoinRefusal> {
         let removed = self.records.list_local::<RemovedRecord>(records::REMOVED)?.into_iter();
         let own = removed.filter(|old| old.value.name == self.request.name && old.value.successor.is_some());
@@ -342,8 +355,10 @@ impl<'a> JoinAttempt<'a> {
     }
 }
 
-/// Refuses a node that advertises only loopback addresses, or that answers at the address of another member. If all members use
-/// loopback addresses, they run on one host, for a test. Hosts behind different NAT routers often have the same address.
+/// Refuses a node that advertises only loopback addresses, unless all members do so because they run on one host for a test.
+///
+/// Also refuses a node that answers at the address of another member. The same address alone is no reason, because hosts behind different
+/// NAT routers often have it.
 fn check_addresses(
     request: &JoinRequest,
     is_reachable: bool,

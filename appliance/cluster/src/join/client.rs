@@ -26,7 +26,7 @@ use crate::join::protocol::{JoinPreview, JoinRequest, JoinResponse, PATH, PREVIE
 use crate::join::reachability;
 use crate::members::cluster_handle::ClusterHandle;
 use crate::peers::entry::Entry;
-use crate::peers::member_client::{self, Identity, RequestError, Server};
+use crate::peers::member_client::{self, RequestError, Server, ServerIdentity};
 use crate::peers::peers_file::{self, MemberAddresses};
 use crate::pki::authority::Pem;
 use crate::pki::certificate::split_bundle;
@@ -150,7 +150,7 @@ impl JoiningNode<'_> {
         tracing::info!("joining the cluster of {target} as member {}", join.member);
 
         let target = target.with_working_name(&tls).await;
-        let server = target.server(Identity::Any);
+        let server = target.server(ServerIdentity::Any);
         let answer = self.ask(std::slice::from_ref(&server), &tls, &join, Some(token)).await;
         if let Err(JoinError::Request(RequestError::Untrusted { .. })) = &answer {
             self.report_clock(&server, parsed).await;
@@ -163,8 +163,8 @@ impl JoiningNode<'_> {
         Ok(identity)
     }
 
-    /// Lets the cluster see the clock of this host, by which the certificate of the member may have expired. The request has neither a
-    /// key nor the real token, so it cannot add this node.
+    /// Tells the cluster the time of this host, after this host has rejected the member's certificate. The cause may be a wrong clock here,
+    /// and the cluster then raises an alarm. The request has neither a key nor the real token, so it cannot add this node.
     async fn report_clock(&self, server: &Server, token: JoinToken) {
         let Ok(tls) = member_verifier::pinned_config_without_clock(&token.pin) else { return };
         let request = JoinRequest {
@@ -191,7 +191,7 @@ impl JoiningNode<'_> {
             ..new_request(MemberId::random(), self.name)
         };
 
-        let server = target.with_working_name(&tls).await.server(Identity::Any);
+        let server = target.with_working_name(&tls).await.server(ServerIdentity::Any);
         let body = serde_json::to_vec(&request).unwrap_or_default();
         Ok(member_client::send_with_limit(&server, tls, Request::post(PREVIEW_PATH), body, PREVIEW_BYTES_MAX)
             .await?)
@@ -207,26 +207,30 @@ impl JoiningNode<'_> {
             return Err(JoinError::NoPeers);
         }
 
-        // A removed node has not learned the ids that the members have got since.
-        let member = |known: Identity| if old.removed { Identity::MemberOf(cluster) } else { known };
+        // A removed node has not learned the ids that the members have got since, so it accepts any member of its cluster.
+        let member =
+            |known: ServerIdentity| if old.removed { ServerIdentity::MemberOf(cluster) } else { known };
 
-        // Each member may have recovered the cluster since.
+        // Try each address twice: as the member that was there, and as a member of a cluster that was recovered from this one.
         let mut servers = Vec::new();
         for peer in &others {
             for address in &peer.api {
-                let identities = [member(Identity::Member(cluster, peer.id)), Identity::SuccessorOf(cluster)];
+                let identities =
+                    [member(ServerIdentity::Member(cluster, peer.id)), ServerIdentity::SuccessorOf(cluster)];
                 servers.extend(identities.map(|identity| Server::direct(address.clone(), identity)));
             }
         }
         if let Some(entry) = Entry::load(self.data_dir, old) {
-            let known = member(Identity::OneOf(cluster, others.iter().map(|peer| peer.id).collect()));
-            // The attempts at addresses that this host cannot reach could use up the time limit.
+            let known = member(ServerIdentity::OneOf(cluster, others.iter().map(|peer| peer.id).collect()));
+
+            // Try the entry right after the first address. Attempts at addresses that this host cannot reach could use up the time limit.
             let position = servers.len().min(2);
             servers.splice(
                 position..position,
-                [entry.server(known), entry.server(Identity::SuccessorOf(cluster))],
+                [entry.server(known), entry.server(ServerIdentity::SuccessorOf(cluster))],
             );
         }
+
         let tls = tls::peer_tls(&keys)?.client;
         let join = self.begin(Some(old.member_id))?;
         tracing::info!("member {} joins again as member {}", old.member_id, join.member);
@@ -253,6 +257,7 @@ impl JoiningNode<'_> {
                  {member}"
             );
         }
+
         let join = UnfinishedJoin {
             format: FORMAT,
             member: MemberId::random(),
@@ -288,6 +293,7 @@ impl JoiningNode<'_> {
                 .is_some_and(|old| hardware::has_moved(self.data_dir, old, &host::hardware_addresses())),
             ..new_request(join.member, &join.name)
         };
+
         let waits_for = match join.replaces {
             Some(_) => DATA_DAMAGED.to_owned(),
             None => {
@@ -296,6 +302,7 @@ impl JoiningNode<'_> {
             }
         };
         self.progress.send_replace(waits_for.clone());
+
         let log_if_temporary = |error: &RequestError| {
             // An old address can belong to another cluster by now, and the next one can still be right.
             let is_temporary = match servers {
@@ -308,6 +315,7 @@ impl JoiningNode<'_> {
             }
             is_temporary
         };
+
         let mut servers = servers.iter().cycle().cloned();
         let response = RETRY.run(log_if_temporary, || {
             let server = servers.next();
@@ -325,6 +333,7 @@ impl JoiningNode<'_> {
         Ok(Answer { added_by, response, admin_key })
     }
 
+    /// Answers the member's check whether it can connect to the peer port of this node. Only a first join has that check. Never returns.
     async fn answer_check(&self, join: &UnfinishedJoin) -> Infallible {
         match self.listener.filter(|_| join.replaces.is_none()) {
             Some(listener) => reachability::answer(listener, join.member, self.peer.len()).await,
@@ -340,6 +349,7 @@ impl JoiningNode<'_> {
             let reason = "its response contains no cluster id or no CA".to_owned();
             return Err(RequestError::InvalidResponse { target: added_by, reason }.into());
         }
+
         let files = KeyFiles::open(self.data_dir)?;
         match &response.seal_key {
             Some(seal) => files.save_seal(&SealKey::from_base64(seal)?)?,
@@ -398,6 +408,7 @@ pub(crate) async fn renew_keys(
         ..new_request(cluster.member, &cluster.node_name)
     };
     let body = serde_json::to_vec(&request).unwrap_or_default();
+
     let seal_in =
         |response: &JoinResponse| response.seal_key.as_deref().map(SealKey::from_base64).transpose();
     let is_sufficient = |response: &JoinResponse| is_sufficient(seal_in(response).ok().flatten().as_ref());
@@ -423,7 +434,7 @@ pub async fn report_other_cluster(target: &JoinTarget, token: &TokenText, identi
         belongs_to: Some(identity.cluster_id.clone()),
         ..new_request(MemberId::random(), &identity.node_name)
     };
-    let server = Server::direct(target.to_string(), Identity::Any);
+    let server = Server::direct(target.to_string(), ServerIdentity::Any);
     match send(&server, tls, &request, REPORT_TIMEOUT).await {
         Err(RequestError::Refused { .. }) => {}
         Ok(_) => tracing::warn!("{target} added a node that did not ask to join"),

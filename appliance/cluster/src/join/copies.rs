@@ -1,7 +1,9 @@
-//! Decides whether a node may replace its member, although another machine may have a copy of the same disk.
+//! Decides whether a node may replace its member, although another machine may run with a copy of the same disk.
 //!
-//! A machine whose log lacks what the other one has acknowledged must join with a new id, and the old id is removed. That cuts the
-//! other machine off for good. So the original may replace a copy at once, but a copy waits for the original.
+//! After a disk was cloned, two machines claim to be one member. The one whose log lacks what the other has acknowledged asks to join with
+//! a new id. That removes the old id, and so cuts the other machine off for good. The original may therefore replace a copy at once, but a
+//! copy must wait until the original is silent. A node counts as a possible copy if it reports other hardware than at its first start
+//! (`has_moved`), or has other addresses than its record.
 
 use std::time::Duration;
 
@@ -14,10 +16,10 @@ use crate::members::leader_reports;
 use crate::records::record_store::RecordStoreError;
 use crate::records::{self, MemberId, MemberRecord, proposal};
 
-/// Data from other hardware or another address replaces a member only after this time without contact. The real host may be restarting.
+/// A possible copy replaces a member only after this time without contact, because the original may be restarting.
 const COPY_WAIT: Duration = Duration::from_secs(600);
 
-/// The same at the member's own address, where the real host cannot be as well.
+/// The wait for a possible copy that has exactly the member's addresses. The original cannot be using them at the same time.
 const COPY_WAIT_AT_ADDRESS: Duration = Duration::from_secs(5);
 
 /// Refuses a node that may be a copy. If the node is the original and a copy has taken its place, returns the id of that member.
@@ -39,7 +41,7 @@ pub(super) async fn check(
     Ok(None)
 }
 
-/// Whether the addresses in the record belong to a machine on which the member did not run first.
+/// Whether a copy has written the member's record: its addresses are those of a machine on which the member did not run first.
 fn names_other_hardware(cluster: &ClusterHandle, record: &MemberRecord) -> bool {
     cluster.transport.connections().get(&record.id.0).is_some_and(|peer| peer.moved_to == record.peer)
 }
@@ -65,10 +67,12 @@ async fn may_run_elsewhere(
     Ok(hosts.get(&record.id).is_some_and(|host| host.connected))
 }
 
-/// How long a member must be silent before its data may replace it. An image from an older version does not know its hardware, so
-/// another address counts too.
+/// How long a member must be silent before a node with its data may replace it. An image from an older version does not know its hardware,
+/// so another address also makes a node a possible copy.
 fn copy_wait(recorded: &[String], requested: &[String], has_moved: bool) -> Duration {
-    match (requested.iter().any(|address| recorded.contains(address)), has_moved) {
+    let shares_address = requested.iter().any(|address| recorded.contains(address));
+
+    match (shares_address, has_moved) {
         (true, false) => Duration::ZERO,
         (true, true) if recorded == requested => COPY_WAIT_AT_ADDRESS,
         _ => COPY_WAIT,

@@ -1,4 +1,7 @@
-//! The proof that a node may join, and the rights that follow from it.
+//! Decides whether a node may join, and whether it becomes a restricted host. This is the only place that does so.
+//!
+//! The proof is a join token, the certificate of the member that the node replaces, or an old certificate together with an operator's
+//! approval. The rights follow from that proof and from the cluster's records about the node's name, never from the request.
 
 use appliance_planner::text::{command, duration};
 use appliance_planner::token_options::{label_flag, option_flags};
@@ -49,22 +52,23 @@ impl Applicant<'_> {
         self.permission(true).map(drop)
     }
 
-    /// The rights of the node in the cluster. The node cannot choose them, and only an administrator lifts a restriction.
+    /// The rights of the node in the cluster. The node cannot choose them, and only an administrator lifts a restriction. So the node is
+    /// restricted if its proof, its own record or an earlier host with its name is.
     pub(crate) fn rights(&self) -> Result<Rights, JoinRefusal> {
         let record =
             |id| Ok::<_, JoinRefusal>(self.cluster.records.host_local(id)?.map(|record| record.value));
-        let own = record(self.request.member)?;
-        let rights = own.as_ref().map(Rights::from).unwrap_or_default();
+        let own_record = record(self.request.member)?;
+        let rights = own_record.as_ref().map(Rights::from).unwrap_or_default();
 
-        let is_restricted = match self.permission(own.is_some())? {
-            Permission::Replaces(_) if self.request.is_renewal() && own.is_some() => false,
+        let is_restricted = match self.permission(own_record.is_some())? {
+            Permission::Replaces(_) if self.request.is_renewal() && own_record.is_some() => false,
             Permission::Replaces(old) => {
                 matches!(self.caller.role(), Some(Role::Restricted(_)))
                     || record(old)?.is_some_and(|old| old.restricted)
             }
             Permission::Returns(host) => host.is_restricted() || self.has_restricted_namesake()?,
             Permission::Token(token) if token.value.restricted => true,
-            Permission::Token(_) if own.is_some() => false,
+            Permission::Token(_) if own_record.is_some() => false,
             Permission::Token(token) => {
                 self.has_restricted_namesake()? || self.was_restricted_after(&token.value)?
             }
@@ -90,7 +94,8 @@ impl Applicant<'_> {
         Ok(self.cluster.records.absent_local()?.into_iter().find(|host| host.value.name == self.request.name))
     }
 
-    /// If an earlier request has added the node (`is_member`), its token may have expired or be used up since.
+    /// Checks the node's token or certificate. `is_member` says that an earlier request has added the node already, so its token may have
+    /// expired or be used up since.
     pub(crate) fn permission(&self, is_member: bool) -> Result<Permission, JoinRefusal> {
         match self.request.replaces {
             Some(old) => self.check_certificate(old, is_member),
@@ -157,8 +162,8 @@ impl Applicant<'_> {
         }
     }
 
-    /// Accepts a restricted token that has expired or is used up, if an operator has approved this host. Nobody has to visit a device
-    /// then. A host that would administer the cluster needs a new token.
+    /// Accepts a restricted token that has expired or is used up, if an operator has approved this host. That saves a visit to a device
+    /// with an old disk image. An unrestricted host could administer the cluster, so it always needs a new token.
     fn check_ended_token(&self, token: &TokenRecord, ended: &TokenRefusal) -> Result<(), JoinRefusal> {
         let name = &self.request.name;
         let store = &self.cluster.records;
@@ -193,8 +198,8 @@ impl Applicant<'_> {
         Ok(self.absent_namesake()?.is_some_and(|host| host.value.restricted))
     }
 
-    /// Whether the last member with this name was restricted, and still existed when the token was created. Nobody has meant that
-    /// token to lift the restriction.
+    /// Whether the last member with this name was restricted, and was removed only after the token was created. The creator of such a token
+    /// cannot have meant to lift that restriction.
     fn was_restricted_after(&self, token: &TokenRecord) -> Result<bool, JoinRefusal> {
         let store = &self.cluster.records;
         let Some(last) = store.last_removed_local()?.remove(&self.request.name) else { return Ok(false) };

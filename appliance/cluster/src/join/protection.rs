@@ -1,7 +1,8 @@
-//! The protection of a host that joins with labels or options of `protect` in its token. It is in the transaction that makes the host a member, so that the
-//! host is never a member without policy.
+//! Decides what a join token with labels, or with options of `protect`, does for the host that joins. The resulting objects are written in
+//! the transaction that makes the host a member, so that the host is never a member without policy.
 //!
-//! A token can stay in a disk image for years. So it does not overwrite what a person has given to a name since.
+//! A token can stay in a disk image for years. So it does not overwrite the protection or the labels that a person has given to that node
+//! name since the token was created.
 
 use std::collections::BTreeSet;
 
@@ -14,11 +15,12 @@ use crate::join::refusal::JoinRefusal;
 use crate::records::record_store::{RecordStore, RecordStoreError};
 use crate::records::{self, MemberRecord, TokenRecord};
 
-/// Plans a protection, and runs the guards of a write. The registry does this, and is in a crate above this one.
+/// Plans the objects of a protection, and runs the guards of a write on them. The registry implements this, in a crate above this one.
 pub trait Protector: Sync {
     fn protect(&self, host: &JoiningHost) -> impl Future<Output = Result<Protection, JoinRefusal>> + Send;
 }
 
+/// A host whose protection is to be planned.
 pub struct JoiningHost {
     /// Its record, with the address of its request in `seen`.
     pub member: MemberRecord,
@@ -35,7 +37,8 @@ pub enum TokenEffect {
 }
 
 impl TokenEffect {
-    /// `None` for a token without labels and options. `is_approved` says that `member replace` has promised the host its name.
+    /// Compares the token with what the cluster has for this name. `None` for a token without labels and options. `is_approved` says that
+    /// `member replace` has promised the host its name.
     pub(crate) fn of(
         records: &RecordStore,
         token: &TokenRecord,
@@ -53,6 +56,8 @@ impl TokenEffect {
         let node_key = ResourceKey::global(Kind::Node, name);
         let node = records.get_local::<Node>(&Key::from(node_key.path()))?;
 
+        // The token applies in full if it is newer than all objects of the name. A shared token does not, for a host that takes over a name
+        // by an approval.
         let changes = endpoint.iter().chain(&settings).map(|record| record.mod_revision);
         let last_change =
             changes.chain(node.as_ref().map(|node| node.revision)).max().unwrap_or(Revision::ZERO);

@@ -1,6 +1,9 @@
-//! Checks during a join whether a member and the new node can connect to each other, which NAT or a firewall may prevent.
+//! Checks during a join whether a member and the new node can connect to each other, which NAT or a firewall may prevent. A node that fails
+//! the check begins as a replica.
 //!
-//! The node has no certificate yet. So it sends its random member id on its peer port, which no other host at that address would.
+//! 1. The member connects to the peer port of the node, and sends the number of its own peer port ([`check`]).
+//! 2. The node connects to that port, to test the other direction ([`answer`]).
+//! 3. If that works, the node sends its member id. The node has no certificate yet, but no other host at that address knows this random id.
 
 use std::convert::Infallible;
 use std::io;
@@ -15,13 +18,14 @@ use tokio::time::timeout;
 use crate::peers::own_socket;
 use crate::records::MemberId;
 
-/// A slower node begins as a replica. The leader adds it to the Raft group when it can connect.
+/// Time limit for the check. A slower node begins as a replica, and the leader adds it to the Raft group when it can connect.
 const TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// How long the node waits for the port of the member. An older member sends none.
 const PORT_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Whether the node answers at one of its peer addresses. With `own_port`, it does so only if it reaches that peer port too.
+/// The member's side: whether the node answers at one of its peer addresses. With `own_port`, the node answers only if it can connect to
+/// that port of the member.
 pub(crate) async fn check(addresses: &[String], member: MemberId, own_port: Option<u16>) -> bool {
     let attempts = addresses.iter().map(|address| Box::pin(ask(address, member, own_port)));
     !addresses.is_empty() && matches!(timeout(TIMEOUT, select_ok(attempts)).await, Ok(Ok(_)))
@@ -36,26 +40,26 @@ async fn ask(address: &str, member: MemberId, own_port: Option<u16>) -> io::Resu
     if stream.read_u64().await? == member.0 { Ok(()) } else { Err(io::ErrorKind::InvalidData.into()) }
 }
 
-/// Answers a check at each of the node's addresses. Later connections are those of Raft, and wait for the transport.
+/// The node's side: answers one connection for each of its addresses, and then never returns. Later connections are those of Raft, and wait
+/// for the transport.
 pub(crate) async fn answer(listener: &TcpListener, member: MemberId, addresses: usize) -> Infallible {
     for _ in 0..addresses {
         if let Ok((mut stream, from)) = listener.accept().await
             && reaches_peer_port(&mut stream, from.ip()).await
         {
-            // The member then takes this node for unreachable.
+            // If this write fails, the member takes the node for unreachable.
             let _ = stream.write_u64(member.0).await;
         }
     }
     std::future::pending().await
 }
 
+/// Whether this node can connect to the port that the member sends. Also true if the member sends none.
 async fn reaches_peer_port(stream: &mut TcpStream, member: IpAddr) -> bool {
     let Ok(Ok(port)) = timeout(PORT_TIMEOUT, stream.read_u16()).await else { return true };
-    matches!(
-        timeout(TIMEOUT, own_socket::connect(&SocketAddr::new(member.to_canonical(), port).to_string()))
-            .await,
-        Ok(Ok(_))
-    )
+    let address = SocketAddr::new(member.to_canonical(), port).to_string();
+
+    matches!(timeout(TIMEOUT, own_socket::connect(&address)).await, Ok(Ok(_)))
 }
 
 #[cfg(test)]

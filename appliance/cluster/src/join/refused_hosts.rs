@@ -19,7 +19,7 @@ use crate::members::cluster_handle::ClusterHandle;
 use crate::records::record_store::{RecordStore, RecordStoreError};
 use crate::records::{self, MemberId, MemberRecord};
 
-/// The alarm outlasts the longest pause between two attempts of a device.
+/// How long a host stays in the alarm after its last attempt. That is longer than the longest pause between two attempts of a device.
 const ALARM_TIME: Duration = Duration::from_secs(15 * 60);
 
 /// How often a raised alarm is checked.
@@ -28,7 +28,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Upper limit for the hosts in the alarm. Further ones appear when these have joined.
 const HOSTS_MAX: usize = 20;
 
-/// Upper limit for those with a revoked token, so that a thief cannot displace the others.
+/// Upper limit for the hosts with a revoked token in the alarm, so that a thief cannot displace the others.
 const REVOKED_MAX: usize = 5;
 
 const ALARM: &str = "refused hosts";
@@ -37,13 +37,14 @@ const ALARM: &str = "refused hosts";
 #[derive(Clone, Default)]
 pub(crate) struct RefusedHosts(Arc<Mutex<Attempts>>);
 
-/// By name and address, because devices from one image can have the same name, and those behind one router have the same address.
+/// The last attempt of each host, by name and address. Devices from one image can have the same name, and those behind one router have the
+/// same address.
 type Attempts = BTreeMap<(String, String), Attempt>;
 
 pub(crate) struct RefusedHost {
     pub(crate) name: String,
     pub(crate) address: String,
-    /// What an approval would name.
+    /// The fingerprint with which `member replace` would approve the host.
     pub(crate) fingerprint: Option<String>,
     pub(crate) has_revoked_token: bool,
 }
@@ -53,9 +54,10 @@ struct Attempt {
     at: Instant,
     /// The time that a test had skipped before the attempt.
     skipped: Duration,
+    /// The revision of the store at the time of the attempt.
     revision: Revision,
     can_be_approved: bool,
-    /// The name with which the host may come back instead.
+    /// The name that the host's token is meant for, if the host has used another one.
     other_name: Option<String>,
     alarm: Message,
 }
@@ -108,7 +110,7 @@ impl RefusedHosts {
         }
     }
 
-    /// Returns whether a host is left.
+    /// Drops the hosts that are settled or have stopped trying, and updates the alarm. Returns whether a host is left.
     fn update_alarm(&self, cluster: &ClusterHandle) -> bool {
         let mut attempts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let members = cluster.records.members_local().unwrap_or_default();
@@ -124,7 +126,8 @@ impl RefusedHosts {
 }
 
 impl Attempt {
-    /// Whether the host needs no operator any more. If another host has joined with its name, its next attempt raises the alarm again.
+    /// Whether the host needs no operator any more, because it has joined or is approved. If it was another host that has joined with its
+    /// name, its next attempt raises the alarm again.
     fn is_settled(&self, store: &RecordStore, members: &[MemberRecord]) -> Result<bool, RecordStoreError> {
         let RefusedHost { name, fingerprint, .. } = &self.host;
         for name in std::iter::once(name).chain(&self.other_name) {

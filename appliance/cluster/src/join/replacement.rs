@@ -1,8 +1,8 @@
-//! Lets an operator admit one host under one name, with `member replace`.
+//! Lets an operator admit one host under one name, with `member replace NAME --with FINGERPRINT`.
 //!
-//! A shared token never takes over a name, because the name has rules and labels. Nor does a host join by itself with an expired token
-//! or after its removal. The refusal has a fingerprint of the host instead. An approval records that fingerprint, and then only this
-//! host gets the name.
+//! The cluster refuses some hosts that may well be its own: one whose shared token would take over a name with rules and labels, one whose
+//! token has expired, and one that was removed. The refusal shows a *fingerprint* of the host. An *approval* records that fingerprint for
+//! the name, and then only this host gets the name.
 
 use appliance_resources::Message;
 use appliance_storage::{Author, Key, Op};
@@ -20,7 +20,7 @@ pub const APPROVAL_HOURS: i64 = 24;
 /// A fingerprint begins with so many digits of the hash of a key.
 const KEY_DIGITS: usize = 16;
 
-/// It ends with a checksum of these and of the node name, so that a typing error removes no member.
+/// A fingerprint ends with a checksum of its digits and of the node name, so that a typing error removes no member.
 const CHECK_BYTES: usize = 2;
 
 /// The fingerprint of a host that wants this name, from the hash of its key or from its member id.

@@ -1,8 +1,10 @@
-//! Hosts that come back with a certificate of the cluster's CA, but are no members.
+//! Recognises a host that comes back with a certificate of the cluster's CA, but is no member.
 //!
 //! The cluster has removed such a host, or was restored from a snapshot that lacks it. The certificate cannot tell whether the host was
 //! stolen meanwhile, so it has no rights until an operator approves it ([`replacement`]). The host then joins as a new member.
-//! The list of hosts that a restore has shown is such an approval for each name, even if the host has got another id since the snapshot.
+//!
+//! `snapshot restore --keep-members` shows the operator a list of the hosts that may return. That counts as an approval for each listed
+//! name, even if the host has got another member id since the snapshot.
 
 use appliance_consensus::transport::member_cluster;
 use appliance_resources::Message;
@@ -23,8 +25,9 @@ pub struct ReturningHost {
     /// The id of the cluster in its certificate.
     pub cluster: String,
     has_restricted_certificate: bool,
-    /// `None` if the snapshot lacks the host.
+    /// The record of its removal. `None` if the restored snapshot lacks the host.
     pub(crate) tombstone: Option<Versioned<RemovedRecord>>,
+    /// The approval by `member replace`, if there is one.
     pub(crate) approval: Option<Versioned<String>>,
     /// The host with its name that the restore has listed.
     pub(crate) listed: Option<MemberRecord>,
@@ -44,7 +47,7 @@ impl ReturningHost {
         }
     }
 
-    /// The same for the role and the URI in a certificate.
+    /// Like [`ReturningHost::of_caller`], for the role and the URI in a certificate.
     pub fn find(
         cluster: &ClusterHandle,
         role: &Role,
@@ -56,6 +59,8 @@ impl ReturningHost {
         };
         let of_cluster = format!("{number:032x}");
 
+        // A member with a successor was only replaced, and a stolen one can never return. Without a tombstone, the certificate must be from
+        // before a restore.
         let tombstone = cluster.records.get_local::<RemovedRecord>(&records::removed_key(id))?;
         let needs_approval = match &tombstone {
             Some(Versioned { value, .. }) => value.successor.is_none() && !value.stolen,
@@ -86,7 +91,8 @@ impl ReturningHost {
         self.approval.is_some() || self.listed.is_some()
     }
 
-    /// Only a record of this cluster shows that an operator trusts the host. Its certificate may be older than a restriction.
+    /// Whether the host returns as a restricted one. Its certificate may be older than a restriction, so it is unrestricted only if a
+    /// record of this cluster says so too.
     pub(crate) fn is_restricted(&self) -> bool {
         let removed = self.tombstone.as_ref().and_then(|tombstone| tombstone.value.was_restricted());
         let recorded = removed.or(self.listed.as_ref().map(|host| host.restricted));
@@ -123,7 +129,7 @@ impl ReturningHost {
     }
 }
 
-/// A certificate binds a member id to a key, so the id identifies the host.
+/// The fingerprint for the approval of a returning host. Its certificate binds the member id to a key, so the id identifies the host.
 pub(super) fn fingerprint(name: &str, id: MemberId) -> String {
     replacement::fingerprint(name, &id.to_string())
 }

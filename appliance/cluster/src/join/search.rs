@@ -1,7 +1,8 @@
 //! What `--join` does on a host that is a member already: it finds the cluster again after the known members have moved.
 //!
-//! While the node has no leader, it connects to that address. If a member of its cluster answers, the transport tries the same host, and its leader.
-//! The flag may stay in a configuration file for years, so another cluster at the address is an alarm and not an error.
+//! While the node has no quorum, it connects to the API at the address of `--join`. If a member of its cluster answers, the transport gets
+//! the peer addresses of that host and of its leader as further addresses to try. The flag may stay in a configuration file for years, so
+//! another cluster at the address is an alarm and not an error.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use tokio::time::timeout;
 use crate::address::{JoinTarget, parse_member_address};
 use crate::data_dir::node_identity::NodeIdentity;
 use crate::members::cluster_handle::ClusterHandle;
-use crate::peers::member_client::{self, Identity, RequestError, Server};
+use crate::peers::member_client::{self, RequestError, Server, ServerIdentity};
 use crate::peers::own_socket;
 use crate::records::{self, MemberId, MemberRecord};
 use crate::status::cluster_status::QuorumStatus;
@@ -44,6 +45,7 @@ pub async fn run(cluster: ClusterHandle, identity: NodeIdentity, target: JoinTar
             .mention_in_quotes("join")
             .then(" to change the cluster")
     };
+
     let mut is_first = true;
     loop {
         let is_alone =
@@ -72,18 +74,21 @@ pub async fn run(cluster: ClusterHandle, identity: NodeIdentity, target: JoinTar
     }
 }
 
+/// Connects to the API at the address, and finds out from its certificate who answers.
 pub async fn ask(target: &JoinTarget, identity: &NodeIdentity, tls: Arc<ClientConfig>) -> Answer {
-    let server = Server::direct(target.to_string(), Identity::MemberOf(identity.cluster_number()));
+    let server = Server::direct(target.to_string(), ServerIdentity::MemberOf(identity.cluster_number()));
     match member_client::connect(&server, tls).await {
         Ok(stream) => records::member_of_uri(&member_client::uri_of(&stream))
             .map_or(Answer::OtherCluster, Answer::Member),
         Err(RequestError::OtherAuthority { .. }) => Answer::OtherCluster,
-        // Also a cluster that was recovered from this one, which the node joins by itself.
+
+        // This includes a cluster that was recovered from this one. The node follows such a cluster without this task.
         Err(error) => Answer::None(error),
     }
 }
 
-/// Tries the recorded port of the member, and then that of this node, to which all members may have moved.
+/// Gives the transport the peer address of the member that has answered at `target`. It tries the recorded port of that member, and then
+/// the peer port of this node, because all members may have moved to that one.
 async fn add_address(cluster: &ClusterHandle, id: MemberId, target: &JoinTarget, peer_port: u16) {
     if id == cluster.member {
         return;
@@ -101,7 +106,8 @@ async fn add_address(cluster: &ClusterHandle, id: MemberId, target: &JoinTarget,
             continue;
         }
 
-        // The ClusterAccess admits the addresses of members, so that of a load balancer must not become one.
+        // Add the address only if it accepts a connection. The ClusterAccess admits the addresses of members, so that of a load balancer
+        // must not become one.
         if matches!(timeout(STATUS_TIMEOUT, own_socket::connect(&address)).await, Ok(Ok(_))) {
             return cluster.transport.add_address(id.0, address);
         }
@@ -110,7 +116,7 @@ async fn add_address(cluster: &ClusterHandle, id: MemberId, target: &JoinTarget,
 
 /// Asks the member at the address where its leader is, which may have moved as well.
 async fn add_leader(cluster: &ClusterHandle, identity: &NodeIdentity, target: &JoinTarget) {
-    let server = Server::direct(target.to_string(), Identity::MemberOf(identity.cluster_number()));
+    let server = Server::direct(target.to_string(), ServerIdentity::MemberOf(identity.cluster_number()));
     let status = member_client::get(&server, cluster.client_tls(), path::STATUS);
     if let Ok(Ok(QuorumStatus { leader: Some((id, addresses)), .. })) = timeout(STATUS_TIMEOUT, status).await
         && let Some(address) = addresses.into_iter().next().filter(|_| id != cluster.member)

@@ -181,7 +181,8 @@ impl<P: Protector> JoinService<P> {
         Ok(())
     }
 
-    /// Also accepts a token that has ended. One that only reports a wrong clock counts for no other refusal.
+    /// The record of a token of this cluster, even if the token has ended. The variant of [`JoinToken::for_report`] counts only for a
+    /// refusal about the clock.
     fn own_token(&self, text: &str, refusal: &JoinRefusal) -> Result<Option<TokenRecord>, RecordStoreError> {
         let Ok(JoinToken { id, secret, .. }) = text.parse() else { return Ok(None) };
         let record = retired_tokens::find(&self.cluster.records, &id)?.map(|record| record.value);
@@ -219,6 +220,7 @@ impl<P: Protector> JoinService<P> {
         }
     }
 
+    /// Performs steps 1 to 4 of the header for a parsed request.
     async fn add(&self, applicant: Applicant<'_>) -> Result<JoinResponse, JoinRefusal> {
         let Applicant { caller, request, .. } = applicant;
         let records = &self.cluster.records;
@@ -231,20 +233,25 @@ impl<P: Protector> JoinService<P> {
             let (theirs, version) = (request.feature_level, request.version.clone());
             return Err(JoinRefusal::Outdated { version, theirs, level });
         }
+
         let held_by_copy = copies::check(&self.cluster, request).await?;
         let is_restricted = applicant.rights()?.is_restricted;
+
+        // Probe the node's addresses if it could enter the Raft group, or if a member has one of them. Hosts behind NAT may have the same
+        // address, but a host that answers there must not.
         let may_enter = !request.replica_only && records.raft().status().group().count() < GROUP_SIZE;
-        // Hosts behind NAT may have the same address, but not a host that answers there.
         let has_address = |member: &MemberRecord| {
             member.id != request.member && member.peer.iter().any(|address| request.peer.contains(address))
         };
-        // A cluster with older members has no replicas.
+
+        // A cluster with older members has no replicas, so there every node counts as reachable.
         let is_reachable = level < feature_level::REPLICAS
             || (request.replaces.is_none()
                 && !is_restricted
                 && !applicant.is_ephemeral()
                 && (may_enter || records.members_local()?.iter().any(has_address))
                 && reachability::check(&request.peer, request.member, self.port_to_check(request)?).await);
+
         let attempt = JoinAttempt::new(applicant, is_reachable);
         let writing = self.writing.lock().await;
         let may_enter = enters_raft(&records.raft().status(), attempt, level);
@@ -258,11 +265,13 @@ impl<P: Protector> JoinService<P> {
             add_to_raft(records, request).await?;
         }
         drop(writing);
+
         let mut members = records.group_local()?;
         if !members.iter().any(|member| member.id == request.member) {
             let own = records.get_local::<MemberRecord>(&records::member_key(request.member))?;
             members.extend(own.map(|member| member.value));
         }
+
         if request.is_renewal() {
             tracing::info!("renewed the certificates of node {}", request.name);
         } else {
@@ -270,6 +279,7 @@ impl<P: Protector> JoinService<P> {
             let (name, address) = (&request.name, &caller.address);
             tracing::info!("node {name} at {address} has joined as {role} {}", request.member);
         }
+
         Ok(JoinResponse {
             cluster: self.cluster.cluster_id.clone(),
             recovered_from: self.cluster.recovered_from.clone(),
@@ -316,6 +326,7 @@ impl<P: Protector> JoinService<P> {
         let mut subject = NodeSubject::new(cluster, request.member.0, &request.name, &request.hosts()?);
         let issuer = self.cluster.issuer();
         let requests = NodeRequests { node: &request.csr, admin: request.admin_csr.as_deref() };
+
         for _ in 0..ATTEMPTS {
             records.catch_up().await?;
             subject.rights = attempt.applicant.rights()?;
@@ -323,6 +334,7 @@ impl<P: Protector> JoinService<P> {
             let enters_raft = may_enter && !restricted;
             let lifetime = if enters_raft { NODE_LIFETIME } else { REPLICA_LIFETIME };
             let issued = issuer.issue_node(requests, &subject, lifetime, now).await?;
+
             // Older versions send the seal key without a record of that.
             let keyless = !enters_raft && records.has_level(feature_level::RESTRICTIONS)?;
             let candidate = MemberRecord {
@@ -334,6 +346,7 @@ impl<P: Protector> JoinService<P> {
             if restricted {
                 check_report(&candidate).map_err(JoinRefusal::Malformed)?;
             }
+
             // The records may have changed while the certificates were issued.
             let added = attempt.add_member(&candidate)?;
             if attempt.applicant.rights()? != subject.rights {
@@ -342,6 +355,7 @@ impl<P: Protector> JoinService<P> {
             let Some(AddMember { mut compare, mut then, action, effect }) = added else {
                 return Ok(issued);
             };
+
             if let Some(effect) = effect {
                 let host = JoiningHost {
                     member: MemberRecord { seen: caller.address.parse().into_iter().collect(), ..candidate },
@@ -352,6 +366,7 @@ impl<P: Protector> JoinService<P> {
                 compare.extend(protection.compare);
                 then.extend(protection.then);
             }
+
             compare.push(issued.compare.clone());
             let source = Provenance::of_member(request.member, &request.name).to_source(&caller.address);
             let author = Author { source, ..author::node(&request.name, "joins the cluster") };
@@ -379,15 +394,15 @@ fn candidate(request: &JoinRequest, certificate: &Certificate, now: OffsetDateTi
     }
 }
 
-/// Whether the node belongs to the Raft group after this request, unless it is restricted.
-/// A large cluster has enough members in it, so all further
-/// nodes are replicas. If joins at several members add too many, the leader removes them from the group again.
+/// Whether the node belongs to the Raft group after this request, unless it is restricted. Once the group is full, all further nodes are
+/// replicas. If joins at several members add too many, the leader removes them from the group again.
 fn enters_raft(status: &Status, attempt: JoinAttempt<'_>, level: u32) -> bool {
     let JoinAttempt { request, is_reachable, .. } = attempt;
     let is_replaced = |old: MemberId| status.is_in_group(old.0);
     if status.is_in_group(request.member.0) || request.is_renewal() {
         return status.is_in_group(request.member.0);
     }
+
     level < feature_level::REPLICAS
         || !request.replica_only
             && ((is_reachable && status.group().count() < GROUP_SIZE)

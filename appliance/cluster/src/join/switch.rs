@@ -22,7 +22,7 @@ use crate::peers::entry::{Entry, ProxySetting};
 use crate::peers::member_client::RequestError;
 use crate::peers::own_addresses::OwnAddresses;
 
-/// An operator waits for the result, so a wrong address is not tried for as long as at the start of a node.
+/// Time limit for the join. An operator waits for the result, so a wrong address is not tried for as long as at the start of a node.
 const TIME_LIMIT: Duration = Duration::from_secs(18);
 
 /// Time limit for the preview, which the join must wait for.
@@ -99,7 +99,7 @@ impl JoinSettings {
         }
     }
 
-    /// Returns the way to the member, and the name of this node.
+    /// Checks the request against the node's settings. Returns the entry through which the node joins, and the name of the node.
     fn check(&self, request: &Switch) -> Result<(Entry, String), String> {
         let Switch { address, token, node_name, proxy, .. } = request;
         let proxy = match (proxy, &self.proxy) {
@@ -158,17 +158,19 @@ pub fn cancel(data_dir: &Path) -> Result<(), FileError> {
     files::remove_directory(&data_dir.join(layout::JOINING))
 }
 
-/// Replaces the old data by the result of a join, if there is one. The identity tells how far an interrupted call got: the old
-/// one is deleted last, and the new one is moved last.
+/// Replaces the old data by the result of a join, if there is one. A crash can interrupt this at any step. The old identity is deleted last
+/// and the new one is moved last, so the next call can tell from them what remains to do.
 pub fn finish(data_dir: &DataDir) -> Result<(), FileError> {
     let directory = data_dir.join(layout::JOINING);
     let (old, new) = (data_dir.join(layout::IDENTITY), directory.join(layout::IDENTITY));
     if !files::exists(&new)? {
         return Ok(());
     }
+
     if files::exists(&old)? {
         data_dir.delete_member()?;
     }
+
     for name in [layout::PKI, layout::PEERS, layout::HANDOVER, layout::OWN_RULES, layout::LEFT_BEHIND] {
         if files::exists(&directory.join(name))? {
             files::rename(&directory.join(name), &data_dir.join(name))?;

@@ -1,4 +1,8 @@
-//! What the API handlers and background tasks of this node need of its cluster.
+//! The [`ClusterHandle`], through which the API handlers and background tasks of this node reach their cluster: its records, the keys, the
+//! alarms and the other members.
+//!
+//! Requests go to the API addresses in the members' records. A replica may be unable to reach those, so it also tries its *entry*: the
+//! address with which it has joined, which can be a load balancer.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,7 +20,7 @@ use crate::data_dir::node_identity::cluster_number;
 use crate::housekeeping_clock::HousekeepingClock;
 use crate::members::silence_clock::SilenceClock;
 use crate::peers::entry::Entry;
-use crate::peers::member_client::{self, Identity, RequestError, Server};
+use crate::peers::member_client::{self, RequestError, Server, ServerIdentity};
 use crate::pki::issuer::Issuer;
 use crate::pki::keyring::Keyring;
 use crate::records::record_store::{RecordStore, RecordStoreError, TxnResult};
@@ -25,7 +29,7 @@ use crate::restart::Restart;
 use crate::status::alarms::Alarms;
 use crate::status::node_reports::NodeReports;
 
-/// A load balancer can choose a member that has just failed.
+/// How often a request tries the entry, because a load balancer can choose a member that has just failed.
 const ENTRY_ATTEMPTS: usize = 2;
 
 /// The running member and its settings.
@@ -40,7 +44,7 @@ pub struct ClusterHandle {
     pub reports: NodeReports,
     /// The connections to the other members.
     pub transport: TransportStatus,
-    /// `None` for the founder of the cluster.
+    /// The address with which this host has joined. `None` for the founder of the cluster.
     pub entry: Option<Entry>,
     pub cluster_id: String,
     /// The cluster whose hosts join this one by themselves, after a recovery or a restore.
@@ -102,7 +106,7 @@ impl ClusterHandle {
     /// Each address of a member's API.
     pub fn servers(&self, member: MemberRecord) -> Vec<Server> {
         let cluster = cluster_number(&self.cluster_id).unwrap_or_default();
-        let identity = Identity::Member(cluster, member.id);
+        let identity = ServerIdentity::Member(cluster, member.id);
         member.api.into_iter().map(|address| Server::direct(address, identity.clone())).collect()
     }
 
@@ -113,7 +117,8 @@ impl ClusterHandle {
         self.reachable(record.map(|record| self.servers(record.value)).unwrap_or_default())
     }
 
-    /// The servers to ask for these ones. A host that uses its entry cannot reach them, and any other replica may not.
+    /// Adapts a list of servers to what this host can reach. A voter or learner keeps the list. A replica adds its entry at the end, and
+    /// uses only the entry if its transport does so too.
     pub fn reachable(&self, mut servers: Vec<Server>) -> Result<Vec<Server>, RecordStoreError> {
         let status = self.records.raft().status();
         let Some(entry) = &self.entry else { return Ok(servers) };
@@ -123,9 +128,11 @@ impl ClusterHandle {
         if self.transport.uses_entry() {
             servers.clear();
         }
+
         let trusted = self.records.members_local()?.into_iter().filter(|member| !member.restricted);
         let cluster = cluster_number(&self.cluster_id).unwrap_or_default();
-        let server = entry.server(Identity::OneOf(cluster, trusted.map(|member| member.id).collect()));
+        let server = entry.server(ServerIdentity::OneOf(cluster, trusted.map(|member| member.id).collect()));
+
         // A host that has joined at another port, such as 443, probably does not reach the usual one.
         if !servers.is_empty()
             && servers.iter().all(|known| port_of(&known.address) != port_of(&server.address))
@@ -159,7 +166,7 @@ impl ClusterHandle {
         self.ask_group_until(tls, path, body, time_limit, |_| true).await
     }
 
-    /// The same, until a response is sufficient.
+    /// Like [`ClusterHandle::ask_group`], but asks the next member as long as a response is not sufficient.
     pub(crate) async fn ask_group_until<T: DeserializeOwned>(
         &self,
         tls: &Arc<ClientConfig>,

@@ -72,6 +72,7 @@ impl LeaderTask for Cleanup<'_> {
 /// Members that are still in Raft although they were removed, and the number of passes since then.
 type Waiting = BTreeMap<MemberId, u32>;
 
+/// Finishes the removal of each member that is marked as leaving, or that has a tombstone but is still in Raft.
 async fn finish_removals(
     cluster: &ClusterHandle,
     members: &mut MemberList,
@@ -79,6 +80,7 @@ async fn finish_removals(
 ) -> Result<(), RecordStoreError> {
     let status = cluster.records.raft().status();
     let author = author::node(&cluster.node_name, "interrupted removal");
+
     let leaving = members.read(&cluster.records)?.iter().filter(|member| member.leaving).cloned();
     let (in_raft, not_in_raft): (Vec<_>, Vec<_>) =
         leaving.partition(|member| status.is_in_group(member.id.0));
@@ -87,6 +89,8 @@ async fn finish_removals(
             tracing::debug!("the removal of member {id} is not finished: {error}");
         }
     }
+
+    // Members that are still in Raft are removed from it only after some passes.
     let mut removed: BTreeSet<MemberId> = in_raft.iter().map(|member| member.id).collect();
     for id in status.group().map(MemberId) {
         if cluster.records.reader().get(&records::removed_key(id))?.is_some() {
@@ -94,6 +98,7 @@ async fn finish_removals(
         }
     }
     waiting.retain(|id, _| removed.contains(id));
+
     let mut problem = None;
     for id in removed {
         let passes = waiting.entry(id).or_default();
@@ -102,6 +107,7 @@ async fn finish_removals(
             problem = remove_from_raft(cluster, &author, id).await.err().or(problem);
         }
     }
+
     match problem {
         Some(problem) => cluster.alarms.raise(ALARM, problem),
         None => cluster.alarms.clear(ALARM),
@@ -131,7 +137,9 @@ async fn remove_from_raft(cluster: &ClusterHandle, author: &Author, id: MemberId
     Ok(())
 }
 
-/// Does not delete credentials: with a clock that stays wrong, this task would delete those of running programs. They are deleted
+/// Retires the join tokens that expired more than [`TOKEN_KEPT`] ago.
+///
+/// Expired credentials are left alone: with a clock that stays wrong, this task would delete those of running programs. They are deleted
 /// when an operator creates a new one.
 async fn retire_expired_tokens(cluster: &ClusterHandle) -> Result<(), RecordStoreError> {
     let now = cluster.housekeeping_clock.now();

@@ -25,7 +25,8 @@ pub async fn of_leader(cluster: &ClusterHandle) -> Result<Option<Hosts>, RecordS
         return Ok(Some(received(cluster)));
     }
     for server in cluster.leader_servers()? {
-        // The entry is usually behind a slow link, and its member must ask the leader.
+        // A request to the entry, the address of this host's join, gets more time. It usually crosses a slow link, and the member there
+        // must ask the leader.
         let time_limit = if server.is_one_member() { LEADER_TIMEOUT } else { 2 * LEADER_TIMEOUT };
         let response = member_client::get(&server, cluster.client_tls(), path::HOSTS);
         if let Ok(Ok(hosts)) = timeout(time_limit, response).await {

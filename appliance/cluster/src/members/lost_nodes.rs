@@ -33,6 +33,8 @@ pub fn mark(cluster: &ClusterHandle) {
 fn lost(cluster: &ClusterHandle) -> BTreeMap<MemberId, Duration> {
     let peers = cluster.records.raft().status().peers;
     let limit = reachable_within(cluster.tick);
+
+    // The time since the leader last heard from a member of the Raft group.
     let silence = |id: &u64| match peers.get(id) {
         Some(peer) if peer.last_contact_ticks != u32::MAX => {
             cluster.tick.saturating_mul(peer.last_contact_ticks)
@@ -43,9 +45,12 @@ fn lost(cluster: &ClusterHandle) -> BTreeMap<MemberId, Duration> {
         // The member has left the group, so the real time is unknown.
         None => limit + CHECK_INTERVAL,
     };
+
+    // A replica is as silent as the least silent of the members that forward its reports.
     let members = peers.keys().map(|id| (*id, silence(id)));
     let replicas = cluster.transport.report_senders().into_iter().filter(|(id, _)| !peers.contains_key(id));
     let replicas = replicas.filter_map(|(id, sources)| Some((id, sources.iter().map(silence).min()?)));
+
     members
         .chain(replicas)
         .filter(|(_, silence)| *silence > limit)

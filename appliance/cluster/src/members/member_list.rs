@@ -1,4 +1,4 @@
-//! The records of all members, for the periodic tasks of the leader. They are decoded again only after a change.
+//! Caches the records of all members for the periodic tasks of the leader, which would otherwise decode them in each pass.
 
 use appliance_storage::{Key, Watcher};
 use futures_util::FutureExt;
@@ -6,11 +6,12 @@ use futures_util::FutureExt;
 use crate::records::record_store::{RecordStore, RecordStoreError};
 use crate::records::{MEMBERS, MemberRecord};
 
-/// The last list, and a watch from before it.
+/// The last list, and a watch that was opened before that list was read.
 #[derive(Default)]
 pub struct MemberList(Option<(Watcher, Vec<MemberRecord>)>);
 
 impl MemberList {
+    /// The current records. They are read again only if the watch has reported a change.
     pub fn read(&mut self, store: &RecordStore) -> Result<&[MemberRecord], RecordStoreError> {
         self.0.take_if(|(watcher, _)| watcher.changed().now_or_never().is_some());
         let current = match self.0.take() {

@@ -20,11 +20,11 @@ use crate::retry::Retry;
 /// How often a change of a record is repeated when another write was faster.
 const ATTEMPTS: usize = 10;
 
-/// For the connection between a replica and the voters. Directly after a join, the transport may not know the new address
-/// yet. The first attempts also fail while the host restarts.
+/// How long a promotion tries the connection between a replica and the voters. Directly after a join, the transport may not know the new
+/// address yet. The first attempts also fail while the host restarts.
 const REPLICA_PROBE: Retry = Retry { timeout: Duration::from_secs(5), pause: Duration::from_millis(200) };
 
-/// For the promotion of a replica, which first becomes a learner.
+/// How long a promotion waits for a new learner to answer and catch up.
 const NEW_LEARNER: Retry = Retry { timeout: Duration::from_secs(10), pause: Duration::from_millis(200) };
 
 /// Why an operation on a member failed.
@@ -100,6 +100,7 @@ pub async fn promote(cluster: &ClusterHandle, author: &Author, id: MemberId) -> 
             "this host was started with --replica-only: restart it without this flag first".to_owned();
         return Err(ChangeError::Refused { reason }.into());
     }
+
     let was_demoted = record.is_some_and(|record| record.value.demoted);
     edit(cluster, author, id, |record| record.demoted = false).await?;
     let promoted = promote_in_raft(cluster, id).await;
@@ -134,13 +135,13 @@ async fn promote_in_raft(cluster: &ClusterHandle, id: MemberId) -> Result<(), Ch
     promoted
 }
 
-/// Voters connect to each other. A learner that accepts no connection would be cut off, so a replica is checked before it becomes one.
+/// Refuses to make a replica a learner if no connection is possible between it and the voters, because it would then be cut off.
 async fn check_reachable(cluster: &ClusterHandle, id: MemberId) -> Result<(), ChangeError> {
     let status = cluster.records.raft().status();
     let other = if id == cluster.member { status.leader } else { Some(id.0) };
     let Some(other) = other else { return Ok(()) };
 
-    // The leader decides. Another replica may be behind NAT itself, so its failure says nothing about that host.
+    // A failed probe from another replica proves nothing, because that replica may be behind NAT itself. The leader then decides.
     let can_tell = id == cluster.member || !status.is_replica;
     if !can_tell || cluster.transport.probe(other).await.is_some() {
         return Ok(());
@@ -212,6 +213,7 @@ pub async fn remove(
     Ok(member)
 }
 
+/// Finds a host that has not returned after a recovery, by id or node name.
 pub(super) fn find_absent(
     cluster: &ClusterHandle,
     text: &str,
@@ -234,25 +236,23 @@ async fn remove_absent(
         Op::Delete { key: host.key.clone() },
         record_store::put(records::removed_key(member.id), &tombstone)?,
     ];
-    if cluster
-        .records
-        .reader()
-        .get(&records::name_key(&member.name))
-        .map_err(RecordStoreError::from)?
-        .is_none()
-    {
+
+    // The records under its name stay if a member has taken that name since.
+    let name_owner = cluster.records.reader().get(&records::name_key(&member.name));
+    if name_owner.map_err(RecordStoreError::from)?.is_none() {
         then.extend(
             [reported_addresses::key(&member.name), records::network_key(&member.name)]
                 .map(|key| Op::Delete { key }),
         );
     }
+
     match cluster.records.audited(author, &format!("removed {member}"), vec![host.unchanged()], then).await? {
         TxnResult::Committed(_) => Ok(member),
         TxnResult::Conflict => Err(MembershipError::Conflict),
     }
 }
 
-/// Marks the member's record. If a reseed has given the host another member id meanwhile, the host is looked up again.
+/// Marks the member's record as leaving. If a reseed has given the host another member id meanwhile, the host is looked up again.
 async fn announce_removal(
     cluster: &ClusterHandle,
     author: &Author,
@@ -290,7 +290,7 @@ pub(crate) async fn edit(
     edit_record(cluster, author, records::member_key(id), None, change).await
 }
 
-/// The same for any key. A change is recorded as `action` in the audit trail.
+/// Like [`edit`], for the member record at any key. With an `action`, a change is also recorded in the audit trail.
 pub(crate) async fn edit_record(
     cluster: &ClusterHandle,
     author: &Author,
@@ -347,6 +347,7 @@ pub fn deletion(
         Op::Delete { key: records::member_key(member.id) },
         record_store::put(records::removed_key(member.id), tombstone)?,
     ];
+
     let name_key = records::name_key(&member.name);
     let owner: Option<Versioned<MemberId>> = cluster.records.get_local(&name_key)?;
     if let Some(owner) = owner.filter(|owner| owner.value == member.id) {

@@ -1,8 +1,10 @@
-//! Keeps the Raft group at its size. All other hosts are replicas, so the cost of a host does not depend on their number.
+//! A task of the leader that keeps the Raft group at its size. All other hosts are replicas, so the cost of a host does not depend on their
+//! number.
 //!
-//! The group has five voters and two learners, which replace lost voters (`consensus::membership::autopilot`). The leader
-//! removes surplus and lost learners, and adds replicas in their place. It adds only a host to which it has connected several
-//! times without a failure, and removes a host that runs but to which it cannot connect. A node that enters or leaves the group keeps its log, its vote and its id.
+//! The group has five voters and two learners, which replace lost voters (`consensus::membership::autopilot`). The leader removes surplus
+//! and lost learners, and adds replicas in their place. It adds only a host to which it has connected several times without a failure. It
+//! also removes a *one-way* member: one that connects to the leader, but to which the leader cannot connect. A node that enters or leaves
+//! the group keeps its log, its vote and its id.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -23,13 +25,14 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// A replica enters the group after this many successful connections in successive passes.
 const PROBES: u32 = 5;
 
-/// A slower host stays a replica. Heartbeats to it would arrive late.
+/// A host that needs longer for a connection stays a replica, because heartbeats to it would arrive late.
 const PROBE_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// A member leaves the group after this many successive passes in which only its own connections work.
 const ONE_WAY_PASSES: u32 = 5;
 
-/// If the leadership returns within this time, the other voter could not connect either.
+/// A leader that cannot connect to a voter hands the leadership to another voter, which tries too. If the leadership returns within this
+/// time, that voter could not connect either.
 const HANDOVER_MEMORY: Duration = Duration::from_secs(60);
 
 /// Pauses before the attempts to tell a replica a new address. The last one is after the end of the replica's old connection.
@@ -94,6 +97,7 @@ pub(crate) async fn announce_address(cluster: ClusterHandle) {
     }
 }
 
+/// One pass, which makes at most one change of the group.
 async fn run_once(
     cluster: &ClusterHandle,
     findings: &mut Findings,
@@ -106,10 +110,13 @@ async fn run_once(
     let connections = cluster.transport.connections();
     let lost_after = cluster.replace_after.map(|after| after.as_nanos() / cluster.tick.as_nanos().max(1));
     let group = Group { status: &status, records, connections: &connections, lost_after };
+
     if let Some(voter) = group.unwanted_voter() {
         change(cluster, MemberChange::Demote(voter.0)).await;
         return Ok(());
     }
+
+    // Remove a member that has been one-way for long enough, unless another voter must try it first.
     findings.one_way = group.one_way().map(|id| (id, findings.one_way.get(&id).unwrap_or(&0) + 1)).collect();
     if let Some((id, _)) = findings.one_way.iter().find(|(_, passes)| **passes >= ONE_WAY_PASSES) {
         let is_retry = handed_over.is_some_and(|at| at.elapsed() < HANDOVER_MEMORY);
@@ -125,10 +132,13 @@ async fn run_once(
         }
         return Ok(());
     }
+
     if let Some(learner) = group.surplus_learner() {
         change(cluster, MemberChange::Remove(learner.0)).await;
         return Ok(());
     }
+
+    // If the group has room, probe one replica in each pass, and add it after enough successes.
     findings.failures.retain(|id, _| group.record(*id).is_some());
     findings.candidate = match group.next_replica(findings.candidate, &findings.failures) {
         Some((id, PROBES)) => {
@@ -180,8 +190,8 @@ impl Group<'_> {
         self.status.group().filter(move |id| self.connections.get(id).is_some_and(is_one_way)).map(MemberId)
     }
 
-    /// The voter that must lead before this one is removed. The fault may be the leader's, and with two voters the cluster would
-    /// survive no failure.
+    /// The voter that should take over the leadership and try the connection, before `unreachable` is removed. This applies only if there
+    /// are three voters: the fault may be the leader's, and with two voters the cluster would survive no failure.
     fn second_opinion(&self, unreachable: MemberId) -> Option<MemberId> {
         let voters = &self.status.voters;
         let is_other = |id: &MemberId| {

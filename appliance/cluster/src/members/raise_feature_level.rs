@@ -1,4 +1,6 @@
-//! Raises the feature level of the cluster: by the leader when all members support it, or by an operator.
+//! Raises the feature level of the cluster, the number that says which kinds of objects all members can enforce.
+//!
+//! The leader raises it as soon as all members support a higher one. An operator can raise it without the members that are unreachable.
 
 use appliance_storage::{Author, Compare, Key, Revision};
 
@@ -7,7 +9,8 @@ use crate::records::feature_level::{LARGE_VALUES, LevelRecord, level_of, support
 use crate::records::record_store::{self, RecordStoreError, TxnResult};
 use crate::records::{FEATURE_LEVEL, HISTORY_LIMITED, MEMBERS, MemberId, Other, author};
 
-/// A new cluster writes the record of its member at the same time, and its first client must not wait for the next call.
+/// How often one call tries to raise the level. In a new cluster, the first attempt can collide with the write of the member's own record,
+/// and the first client must not wait for the next call.
 const ATTEMPTS: usize = 3;
 
 /// Raises the level to what all members support. The leader calls this every few seconds.
@@ -30,7 +33,7 @@ pub async fn follow_members(cluster: &ClusterHandle) -> Result<(), RecordStoreEr
     Ok(())
 }
 
-/// Why the cluster cannot use a feature yet. A new cluster may not have raised its level so far.
+/// Why the cluster cannot use a feature yet. This first tries to raise the level, because a new cluster may not have done that so far.
 pub async fn why_missing(
     cluster: &ClusterHandle,
     level: u32,
@@ -98,6 +101,7 @@ impl Members {
                 members.push((id, id.to_string(), level));
             }
         }
+
         let record = reader.get(&Key::from(FEATURE_LEVEL))?;
         let equals = record.as_ref().map_or(Revision::ZERO, |record| record.mod_revision);
         Ok(Members {
@@ -110,7 +114,7 @@ impl Members {
         })
     }
 
-    /// The highest level that all these members support.
+    /// The highest level that is supported by all members for which `counts` returns true.
     fn common_level(&self, counts: impl Fn(MemberId) -> bool) -> u32 {
         let counted = self.members.iter().filter(|(id, ..)| counts(*id));
         counted.map(|(.., level)| *level).min().unwrap_or(0)

@@ -1,6 +1,7 @@
-//! Restricts a member, lifts the restriction, and revokes the `admin.kubeconfig` of a member.
+//! Restricts a member, lifts the restriction, and revokes the `admin.kubeconfig` of a member. A restricted host enforces the cluster's
+//! rules, but cannot change them.
 //!
-//! Each is a change of the member's record. The members check every request against that record, and the host then fetches
+//! Each of these is a change of the member's record. The members check every request against that record, and the host then fetches
 //! certificates that fit it.
 
 use appliance_consensus::ChangeError;
@@ -45,6 +46,7 @@ pub async fn restrict(
     }
     edit(cluster, author, member, &format!("restricted {member}"), |record| {
         if !record.restricted {
+            // The demotion above has set `demoted`, which must not outlast the restriction.
             (record.restricted, record.demoted) = (true, before.demoted);
             // Its old certificate must stay invalid after the restriction is lifted.
             record.admin_generation += 1;
@@ -75,6 +77,7 @@ pub async fn revoke_kubeconfig(
     edit(cluster, author, member, &action, |record| record.admin_generation += 1).await
 }
 
+/// Changes the record of a member or of an absent host, and records `action` in the audit trail.
 async fn edit(
     cluster: &ClusterHandle,
     author: &Author,

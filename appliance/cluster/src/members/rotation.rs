@@ -1,4 +1,5 @@
-//! The steps of a rotation of the certificate authority (CA) that need more than its record.
+//! The steps of a rotation of the certificate authority (CA) that have side effects. `pki::ca_rotation` only calculates the next record of
+//! the CA. This file also creates the seal key that encrypts the next CA, and revokes what the old CA has issued.
 
 use appliance_storage::Author;
 use time::OffsetDateTime;
@@ -21,7 +22,8 @@ pub fn begin(
     now: OffsetDateTime,
 ) -> Result<CaRecord, RotationError> {
     let begins = record.phase == CaPhase::Stable && record.previous.is_empty();
-    // Older versions have one key, and never ask for another.
+
+    // Older versions have only one seal key and never ask for another, so with such members the next CA keeps the current key.
     let seal = match begins && cluster.records.has_level(RESTRICTIONS).unwrap_or_default() {
         true => {
             let new = SealKey::generate().map_err(CaError::from)?;
@@ -51,7 +53,8 @@ pub fn current_fingerprint(record: &CaRecord) -> String {
     Certificate::from_pem(&record.current.certificate).map(|read| read.fingerprint).unwrap_or_default()
 }
 
-/// Deletes the join tokens and the client certificates of earlier CAs. Only a joining host checks the CA of a token.
+/// Revokes the join tokens and the client certificates of earlier CAs. A token would otherwise stay valid, because only the joining host
+/// checks the CA that it names.
 pub async fn revoke_replaced(
     records: &RecordStore,
     author: &Author,

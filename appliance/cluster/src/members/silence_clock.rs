@@ -19,7 +19,7 @@ use crate::records::{self, MEMBERS, MemberId, SILENCE_CLOCK, SILENT, author};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// A longer step means that the process did not run.
+/// Upper limit for the time that one step counts. A longer step means that the process did not run.
 const STEP_MAX: Duration = Duration::from_secs(5);
 
 /// The leader stores the reading after it has counted this much.
@@ -93,7 +93,7 @@ impl SilenceClock {
         Ok(())
     }
 
-    /// Returns the stored reading, and the time since.
+    /// Counts `step`, and returns the stored reading in seconds with the time counted since. A new stored reading starts the count again.
     fn advance(&self, store: &RecordStore, step: Duration) -> Result<(u64, Duration), RecordStoreError> {
         let mut counted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let stored = store.get_local::<u64>(&Key::from(SILENCE_CLOCK))?;

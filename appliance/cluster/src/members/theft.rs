@@ -1,7 +1,9 @@
 //! `member remove --stolen`: removes a host, and takes back what was created with its credentials.
 //!
-//! Each token, credential and member records the member with whose rights it was created, its `origin`. Hosts that have joined with
-//! a token of the stolen one may be the thief's or honest, so they are restricted and not removed. Every step can be repeated.
+//! Each token, credential and member records the member with whose rights it was created, its `origin`. Following these links from the
+//! stolen host gives the *suspects*. For example, if the stolen web1 has created the token with which web2 joined, both are suspects. The
+//! tokens and credentials of all suspects are revoked. Hosts such as web2 may be the thief's or honest, so they are restricted and not
+//! removed. Every step can be repeated.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +21,7 @@ use crate::records::{
 /// Records that one transaction deletes.
 pub(super) const REVOKED_MAX: usize = 32;
 
-/// The thief may create more while the first are revoked.
+/// How often the search and the revocation are repeated, because the thief may create more credentials while the first are revoked.
 const ROUNDS_MAX: usize = 10;
 
 /// A stolen host, and what it has left in the cluster.
@@ -32,7 +34,8 @@ pub struct Theft {
     pub suspects: BTreeSet<MemberId>,
     /// The hosts that have joined with its tokens, or with tokens of such hosts.
     pub admitted: Vec<MemberRef>,
-    /// Whether this member is one of them. Then the stolen host has built the cluster, and they keep their rights.
+    /// Whether the member that runs this command is one of the admitted hosts. The stolen host has then built the cluster, and the admitted
+    /// hosts keep their rights.
     pub spares_admitted: bool,
     pub tokens: Vec<Versioned<TokenRecord>>,
     pub credentials: Vec<Versioned<CredentialRecord>>,
@@ -44,7 +47,7 @@ pub struct Theft {
     pub same_token: Vec<String>,
 }
 
-/// A member id of the present or the past.
+/// A present or former member, with the fields that its record and its tombstone have in common.
 struct Known {
     member: MemberRef,
     origin: Option<MemberId>,
@@ -64,7 +67,10 @@ impl Theft {
         let by_id = known.iter().find(|one| text.parse() == Ok(one.member.id));
         let found = by_id.or_else(|| known.iter().find(|one| one.member.name == text));
         let found = found.ok_or_else(|| MembershipError::Unknown(text.to_owned()))?;
-        let (stolen, own) = (same_host(&known, found.member.id), same_host(&known, cluster.member));
+
+        // A host gets a new member id with each reseed, so collect all of its ids. `host` is the latest one.
+        let stolen = same_host(&known, found.member.id);
+        let own = same_host(&known, cluster.member);
         if stolen.contains(&cluster.member) {
             return Err(refused("this is the host that answers; run the command on another member"));
         }
@@ -72,6 +78,8 @@ impl Theft {
             .iter()
             .find(|one| stolen.contains(&one.member.id) && one.successor.is_none())
             .unwrap_or(found);
+
+        // Add the absent hosts whose name it has taken, which may be the same machine. Then add all hosts that it has admitted.
         let stolen = grow(stolen, &known, |one, ids| one.namesake.is_some_and(|later| ids.contains(&later)));
         let descendants =
             grow(stolen.clone(), &known, |one, ids| one.origin.is_some_and(|origin| ids.contains(&origin)));
@@ -81,6 +89,7 @@ impl Theft {
         });
         let admitted = admitted.map(|one| one.member.clone()).collect();
         let suspects = if spares_admitted { stolen } else { descendants };
+
         let is_suspect = |origin: Option<MemberId>| origin.is_some_and(|origin| suspects.contains(&origin));
         let mut tokens = retired_tokens::unrevoked(&cluster.records)?;
         // The token of its own join may still be in its settings. Older versions have recorded only the last users of a token.
@@ -88,14 +97,17 @@ impl Theft {
             host.token.as_ref() == Some(&token.id) || token.used_by.contains(&host.member.name)
         };
         tokens.retain(|token| is_suspect(token.value.origin) || is_used(&token.value));
+
         let mut same_token = cluster.records.members_local()?;
         same_token.retain(|member| {
             member.token.is_some() && member.token == host.token && member.id != host.member.id
         });
         same_token.sort_by_key(|member| std::cmp::Reverse(member.joined));
         let same_token = same_token.into_iter().map(|member| member.name).collect();
+
         let mut credentials = cluster.records.list_local::<CredentialRecord>(records::CREDENTIALS)?;
         credentials.retain(|credential| is_suspect(credential.value.origin));
+
         let had_key = known.iter().any(|one| suspects.contains(&one.member.id) && !one.keyless);
         let was_trusted = known.iter().any(|one| suspects.contains(&one.member.id) && !one.always_restricted);
         let (host, is_removed) = (host.member.clone(), host.is_removed);
@@ -121,7 +133,8 @@ impl Theft {
     ) -> Result<(Theft, Vec<String>), MembershipError> {
         let mut all = Theft::examine(cluster, text).await?;
         let id = all.host.id.to_string();
-        // The host can get another member id at any time.
+
+        // Remove the host until it stays removed, because it can get another member id at any time.
         for round in 1.. {
             if all.is_removed {
                 break;
@@ -133,6 +146,8 @@ impl Theft {
                 result => return Err(result.err().unwrap_or(MembershipError::Conflict)),
             }
         }
+
+        // Revoke and restrict until a search finds nothing new. `all` collects what each round has revoked.
         (all.tokens, all.credentials) = (Vec::new(), Vec::new());
         let mut failures = Vec::new();
         for _ in 0..ROUNDS_MAX {
@@ -148,6 +163,7 @@ impl Theft {
                 break;
             }
         }
+
         all.record(&cluster.records, author).await?;
         Ok((all, failures))
     }
@@ -248,6 +264,7 @@ fn all_known(records: &RecordStore) -> Result<Vec<Known>, RecordStoreError> {
     Ok(present.chain(removed).collect())
 }
 
+/// All member ids of the host that has, or had, this id.
 fn same_host(known: &[Known], id: MemberId) -> BTreeSet<MemberId> {
     grow([id].into(), known, |_, _| false)
 }

@@ -1,6 +1,7 @@
-//! The entry: the address with which this host has joined, and the proxy on the way there. A replica needs no other address.
+//! The *entry* of a host: the address with which it has joined its cluster, and the HTTP proxy on the way there. The address can be that of
+//! a load balancer. A replica that cannot reach the members at their own addresses follows the cluster through its entry.
 //!
-//! The file is beside the keys, because it can have a password, and ends with the membership.
+//! The entry is saved beside the keys, because the proxy can have a password, and because it must be deleted with the membership.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use rustls::ClientConfig;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 
-use super::member_client::{self, Identity, RequestError, Server};
+use super::member_client::{self, RequestError, Server, ServerIdentity};
 use super::proxy::{self, Proxy};
 use crate::address::{Host, JoinTarget, parse_member_address};
 use crate::data_dir::files::{self, FileError};
@@ -26,7 +27,8 @@ pub struct Entry {
     /// `host:port`.
     address: String,
     proxy: Option<Proxy>,
-    /// The DNS name in the address, for TLS. Without it, a load balancer sees the name that all members have, as from older versions.
+    /// The DNS name in the address, which is sent in the TLS handshake. Without it, the handshake has the name that all members share, as
+    /// older versions send it.
     #[serde(default, rename = "serverName", skip_serializing_if = "Option::is_none")]
     server_name: Option<String>,
 }
@@ -54,12 +56,13 @@ impl Entry {
         Entry { address: target.to_string(), proxy, server_name }
     }
 
-    /// This entry, or the same without its server name if only that leads to the cluster. A load balancer that was set up for older
-    /// versions knows only their name.
+    /// Returns this entry, or the same one without its server name if the connection works only that way. A load balancer that was set up
+    /// for older versions knows only the name that all members share.
     pub(crate) async fn with_working_name(&self, tls: &Arc<ClientConfig>) -> Entry {
         let plain = Entry { server_name: None, ..self.clone() };
-        let connect =
-            async |entry: &Entry| member_client::connect(&entry.server(Identity::Any), tls.clone()).await;
+        let connect = async |entry: &Entry| {
+            member_client::connect(&entry.server(ServerIdentity::Any), tls.clone()).await
+        };
 
         let may_be_the_name = self.server_name.is_some()
             && match connect(self).await {
@@ -79,7 +82,8 @@ impl Entry {
         self.proxy()?.refusal(&self.address)
     }
 
-    /// `None` for the founder of a cluster. A host that has joined with an older version has no file.
+    /// Reads the entry. `None` for the founder of a cluster. A host that has joined with an older version has no file, and gets the address
+    /// in its identity.
     pub fn load(data_dir: &Path, identity: &NodeIdentity) -> Option<Entry> {
         match files::read_json(&path(data_dir)) {
             Ok(Some(entry)) => return Some(entry),
@@ -112,7 +116,7 @@ impl Entry {
     }
 
     /// The API of whichever member answers at the entry.
-    pub fn server(&self, identity: Identity) -> Server {
+    pub fn server(&self, identity: ServerIdentity) -> Server {
         let server_name = transport::Entry::server_name(self).to_owned();
         Server { address: self.address.clone(), proxy: self.proxy().cloned(), server_name, identity }
     }
@@ -125,7 +129,7 @@ impl Entry {
 
 impl transport::Entry for Entry {
     fn connect(&self) -> BoxFuture<'_, io::Result<TcpStream>> {
-        Box::pin(async { self.server(Identity::Any).connect_tcp().await })
+        Box::pin(async { self.server(ServerIdentity::Any).connect_tcp().await })
     }
 
     fn server_name(&self) -> &str {
@@ -139,7 +143,7 @@ impl transport::Entry for Entry {
 
 impl fmt::Display for Entry {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.server(Identity::Any).fmt(formatter)
+        self.server(ServerIdentity::Any).fmt(formatter)
     }
 }
 

@@ -40,8 +40,8 @@ const RESPONSE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Upper limit for the reason that is shown from an error response.
 const REASON_CHARS_MAX: usize = 1_000;
 
-/// A member's peer port shows the same certificate as its API port, and closes connections without a client
-/// certificate.
+/// The advice for a connection that ends after the handshake. A member's peer port shows the same certificate as its API port, but closes
+/// connections without a client certificate.
 const CLOSED_WITHOUT_RESPONSE: &str = "it closed the connection without a response; is this its API port (--api-listen, 6443 \
                                        unless set), and not the one for peers?";
 
@@ -53,17 +53,17 @@ pub struct Server {
     pub proxy: Option<Proxy>,
     /// The name in the TLS handshake, by which a load balancer can choose the cluster. It need not be in the certificate.
     pub server_name: String,
-    pub identity: Identity,
+    pub identity: ServerIdentity,
 }
 
 impl Server {
-    pub fn direct(address: String, identity: Identity) -> Server {
+    pub fn direct(address: String, identity: ServerIdentity) -> Server {
         Server { address, proxy: None, server_name: COMMON_SERVER_NAME.to_owned(), identity }
     }
 
     /// Whether the caller has chosen the member. Otherwise the one that answers may pass a request on to the leader.
     pub fn is_one_member(&self) -> bool {
-        matches!(self.identity, Identity::Member(..))
+        matches!(self.identity, ServerIdentity::Member(..))
     }
 
     pub(super) async fn connect_tcp(&self) -> io::Result<TcpStream> {
@@ -83,9 +83,9 @@ impl fmt::Display for Server {
     }
 }
 
-/// What the certificate of a member must prove, besides its authority.
+/// What the certificate of a server must prove, besides its authority. The number in each variant is the id of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Identity {
+pub enum ServerIdentity {
     /// Nothing. A new host knows only the authority.
     Any,
     /// That it is this member of this cluster.
@@ -99,16 +99,16 @@ pub enum Identity {
     SuccessorOf(u128),
 }
 
-impl Identity {
+impl ServerIdentity {
     /// Whether a certificate with this URI is a proof.
     fn accepts(&self, uri: &str) -> bool {
         let is_member_of = |cluster| member_cluster(uri) == Some(cluster);
         match *self {
-            Identity::Any => true,
-            Identity::Member(cluster, id) => uri == member_uri(cluster, id.0),
-            Identity::OneOf(cluster, ref ids) => ids.iter().any(|id| uri == member_uri(cluster, id.0)),
-            Identity::MemberOf(cluster) => is_member_of(cluster),
-            Identity::SuccessorOf(cluster) => member_cluster(uri).is_some() && !is_member_of(cluster),
+            ServerIdentity::Any => true,
+            ServerIdentity::Member(cluster, id) => uri == member_uri(cluster, id.0),
+            ServerIdentity::OneOf(cluster, ref ids) => ids.iter().any(|id| uri == member_uri(cluster, id.0)),
+            ServerIdentity::MemberOf(cluster) => is_member_of(cluster),
+            ServerIdentity::SuccessorOf(cluster) => member_cluster(uri).is_some() && !is_member_of(cluster),
         }
     }
 }
@@ -197,7 +197,7 @@ pub(crate) async fn send<T: DeserializeOwned>(
     send_with_limit(server, tls, request, body, RESPONSE_BYTES_MAX).await
 }
 
-/// The same for a response with another maximum size.
+/// Like [`send`], with another limit for the size of the response.
 pub(crate) async fn send_with_limit<T: DeserializeOwned>(
     server: &Server,
     tls: Arc<ClientConfig>,
@@ -208,6 +208,7 @@ pub(crate) async fn send_with_limit<T: DeserializeOwned>(
     let target = server.address.as_str();
     let invalid = |reason: String| RequestError::InvalidResponse { target: target.to_owned(), reason };
     let unavailable = |reason: String| RequestError::Unavailable { target: target.to_owned(), reason };
+
     let mut sender = open(server, tls).await?;
     let request = request
         .header(HOST, COMMON_SERVER_NAME)
@@ -218,12 +219,14 @@ pub(crate) async fn send_with_limit<T: DeserializeOwned>(
         let closed = error.is_canceled() || error.is_closed() || error.is_incomplete_message();
         unavailable(if closed { CLOSED_WITHOUT_RESPONSE.to_owned() } else { wording::http(&error) })
     })?;
+
     let status = response.status();
     let body = Limited::new(response.into_body(), bytes_max).collect().await;
     let body = body.map_err(|error| invalid(error.to_string()))?.to_bytes();
     if status.is_success() {
         return serde_json::from_slice(&body).map_err(|error| invalid(error.to_string()));
     }
+
     let reason = failure_reason(&body, status);
     match status.as_u16() {
         408 | 429 | 500..=599 => Err(unavailable(reason)),
@@ -310,11 +313,14 @@ mod tests {
     #[test]
     fn certificate_of_another_member_is_no_proof() {
         let uri = |cluster, id| member_uri(cluster, id);
-        let member = Identity::Member(1, MemberId(7));
+        let member = ServerIdentity::Member(1, MemberId(7));
         assert!(member.accepts(&uri(1, 7)));
         assert!(!member.accepts(&uri(1, 8)) && !member.accepts(&uri(2, 7)) && !member.accepts(""));
-        assert!(Identity::MemberOf(1).accepts(&uri(1, 8)) && !Identity::MemberOf(1).accepts(&uri(2, 8)));
-        let successor = Identity::SuccessorOf(1);
+        assert!(
+            ServerIdentity::MemberOf(1).accepts(&uri(1, 8))
+                && !ServerIdentity::MemberOf(1).accepts(&uri(2, 8))
+        );
+        let successor = ServerIdentity::SuccessorOf(1);
         assert!(successor.accepts(&uri(2, 8)));
         assert!(
             !successor.accepts(&uri(1, 8)) && !successor.accepts("") && !successor.accepts("appliance://")

@@ -72,6 +72,7 @@ impl OwnAddresses {
         {
             return None;
         }
+
         let hosts = match self.origin {
             Origin::Route => replace_lost(&old, &host::addresses()?, route)?,
             _ => route,
@@ -83,11 +84,13 @@ impl OwnAddresses {
         Some(hosts)
     }
 
-    /// Finds the own addresses among those that the names of all members have. Debian's `/etc/hosts` gives the own name a loopback
-    /// address; then the default route decides.
+    /// If this node advertises a DNS name, sets `resolved` to the addresses of this host behind that name. `looked_up` has the addresses
+    /// behind the names of all members. Debian's `/etc/hosts` gives the host's own name a loopback address; then the addresses of the
+    /// default route count.
     pub(crate) fn resolve_names(&mut self, looked_up: &BTreeSet<SocketAddr>) {
         let has_name = self.hosts().iter().any(|host| matches!(host, Host::Name(_)) && !host.is_loopback());
         let Some(assigned) = has_name.then(host::addresses).flatten() else { return };
+
         let is_looked_up =
             |own: &IpAddr| !own.is_loopback() && looked_up.contains(&SocketAddr::new(*own, self.peer_port));
         let found: Vec<IpAddr> =
@@ -155,14 +158,16 @@ fn on_port(hosts: &[Host], port: u16) -> Vec<String> {
     hosts.iter().map(|host| format!("{}:{port}", host.in_url())).collect()
 }
 
-/// The addresses that the host still has, and those of the route for the other families. `None` if nothing changes.
+/// The new advertised addresses: those of `old` that the host still has, and those of the default route for each IP version that is left
+/// without one. `None` if nothing changes.
 fn replace_lost(old: &[Host], assigned: &BTreeSet<IpAddr>, route: Vec<Host>) -> Option<Vec<Host>> {
-    let family = |host: &Host| matches!(host, Host::Address(IpAddr::V6(_)));
+    let is_ipv6 = |host: &Host| matches!(host, Host::Address(IpAddr::V6(_)));
     let is_kept = |host: &&Host| matches!(host, Host::Address(address) if assigned.contains(address));
+
     let mut hosts: Vec<Host> = old.iter().filter(is_kept).cloned().collect();
-    let kept: Vec<bool> = hosts.iter().map(family).collect();
-    hosts.extend(route.into_iter().filter(|host| !kept.contains(&family(host))));
-    hosts.sort_by_key(family);
+    let kept_versions: Vec<bool> = hosts.iter().map(is_ipv6).collect();
+    hosts.extend(route.into_iter().filter(|host| !kept_versions.contains(&is_ipv6(host))));
+    hosts.sort_by_key(is_ipv6);
     (hosts != old).then_some(hosts)
 }
 

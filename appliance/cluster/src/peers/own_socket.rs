@@ -1,4 +1,6 @@
-//! Opens the TCP connections of the node that no policy closes.
+//! Opens the node's own TCP connections to other members, to its entry and to its proxy.
+//!
+//! Each socket gets the priority [`NODE_PRIORITY`], by which the kernel rules recognise it, so that no policy closes these connections.
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,7 +18,7 @@ const RESOLVED_MAX: u32 = 8;
 /// The next address of a name is tried after this time, because one of several load balancers may be down.
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(500);
 
-/// Connects to `host:port`.
+/// Connects to `host:port`. If the name has several addresses, their attempts overlap, and the first connection wins.
 pub(crate) async fn connect(address: &str) -> io::Result<TcpStream> {
     let mut attempts = Vec::new();
     for (position, address) in (0..RESOLVED_MAX).zip(lookup_host(address).await?) {

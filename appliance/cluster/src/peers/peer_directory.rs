@@ -1,7 +1,7 @@
-//! The addresses of the members, for the peer transport and for the firewall.
+//! A task that follows the members' records, and publishes what others need of them: the addresses to which the transport connects, the
+//! members that it must refuse or limit, and the connections that the firewall must keep open.
 //!
-//! They come from the members' records in the store or, while the store is empty, from `peers.json`. Raft decides who is
-//! a member, so an outdated address here does no harm.
+//! While the store is empty, the addresses come from `peers.json`. Raft decides who is a member, so an outdated address here does no harm.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -34,7 +34,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// How long changes are collected before the records are read again. Hundreds of hosts can join within a minute.
 const COALESCE: Duration = Duration::from_millis(200);
 
-/// The same on a replica, which does not send to other hosts.
+/// How long a replica collects changes. It can wait longer, because it does not send to other hosts.
 const REPLICA_COALESCE: Duration = Duration::from_secs(2);
 
 /// `host:port` of every other member, by Raft id.
@@ -83,7 +83,7 @@ pub struct PublishedPeers {
     pub removed: watch::Sender<RemovedMembers>,
     /// Members whose requests the transport limits.
     pub(crate) restricted: watch::Sender<BTreeSet<u64>>,
-    /// Set by the member: another one may have an address that is not known.
+    /// Set by the member while another member is missing. That one may have a new address, so the kernel does not apply the ClusterAccess.
     pub(crate) awaits_members: watch::Sender<bool>,
     /// The connections between members, which no policy may block.
     pub always_open: watch::Sender<AlwaysOpen>,
@@ -148,11 +148,13 @@ impl Publisher {
         let (local, published) = (&self.local, &self.published);
         let others = peers.trusted().filter(|peer| peer.id != local.id);
         send_if_changed(&published.addresses, others.map(|peer| (peer.id.0, peer.peer.clone())).collect());
+
         let is_near = |peer: &&MemberAddresses| {
             !local.site.is_empty() && peer.site == local.site && peer.id != local.id
         };
         let same_site = peers.trusted().filter(is_near).map(|peer| peer.id.0).collect();
         send_if_changed(&published.same_site, same_site);
+
         send_if_changed(&published.oldest_protocol, feature_level::oldest_protocol(peers.feature_level));
         send_if_changed(&published.removed, peers.removed.iter().map(|id| id.0).collect());
         send_if_changed(&published.restricted, peers.restricted.iter().map(|id| id.0).collect());
@@ -177,6 +179,7 @@ impl Publisher {
         };
         let members: Vec<MemberAddresses> = peers.members.iter().filter(is_saved).cloned().collect();
         drop((peers, group));
+
         if members == self.saved || members.is_empty() {
             return;
         }
@@ -191,12 +194,14 @@ impl Publisher {
         if self.published.group.borrow().follows_member { REPLICA_COALESCE } else { COALESCE }
     }
 
+    /// Publishes the connections again if the DNS servers of this host have changed.
     fn follow_resolvers(&self) {
         if resolvers::read() != self.published.always_open.borrow().resolvers {
             self.publish_always_open();
         }
     }
 
+    /// Publishes the connections that no policy may close: those of the members, and those to the DNS servers.
     fn publish_always_open(&self) {
         let addresses = self.all_addresses().filter_map(|address| address.parse().ok());
         let addresses = addresses.chain(self.names.addresses()).collect();
@@ -205,6 +210,7 @@ impl Publisher {
         always_open.node_sockets = true;
         always_open.resolvers = resolvers::read();
         always_open.awaits_members = *self.published.awaits_members.borrow();
+
         let (peers, group) = (self.published.peers.borrow(), self.published.group.borrow());
         let used = peers.seen.iter().filter(|(id, _)| !group.follows_member || group.members.contains(&id.0));
         Arc::make_mut(&mut always_open.sources).extend(used.flat_map(|(_, seen)| seen));
@@ -219,11 +225,13 @@ impl Publisher {
         let members = peers.trusted().filter(is_used);
         let mut members: Vec<String> =
             members.flat_map(|peer| peer.peer.iter().chain(&peer.api)).cloned().collect();
+
         let learned = self.published.learned.borrow();
         let is_member = |(id, _): &(&u64, &Vec<String>)| {
             ![&peers.removed, &peers.restricted].iter().any(|ids| ids.contains(&MemberId(**id)))
         };
         members.extend(learned.iter().filter(is_member).flat_map(|(_, addresses)| addresses).cloned());
+
         let own = &self.local.addresses;
         if !self.local.restricted {
             members.extend(own.peer().borrow().iter().cloned().chain(own.api()));
@@ -251,6 +259,7 @@ async fn collect_changes(watcher: &mut Watcher, first: &[Arc<Event>], time_limit
             || event.key.starts_with(&Key::from(records::REMOVED))
             || (event.key.starts_with(&Key::from(records::MEMBERS)) && changes_restriction())
     };
+
     let urgent_change = async {
         let mut found = first.iter().any(is_urgent);
         while !found {
@@ -262,7 +271,7 @@ async fn collect_changes(watcher: &mut Watcher, first: &[Arc<Event>], time_limit
     let _ = tokio::time::timeout(time_limit, urgent_change).await;
 }
 
-/// Runs until it is aborted.
+/// Publishes again after each change of the records, the Raft group or a name's addresses. Runs until it is aborted.
 async fn follow(mut publisher: Publisher, reader: Reader, mut revision: Revision) {
     let mut refresh = tokio::time::interval(LOOKUP_INTERVAL);
     refresh.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -295,6 +304,7 @@ async fn follow(mut publisher: Publisher, reader: Reader, mut revision: Revision
                 }
             }
         }
+
         match publisher.records.read(&reader) {
             Ok((at, peers)) => {
                 revision = at;

@@ -1,4 +1,5 @@
-//! Reads what the records say about all members. Every node does that after each join, so it decodes only the changed records.
+//! Reads the records of all members into one summary, [`Peers`]. Every node does that after each join, so it decodes only the records that
+//! have changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -40,7 +41,7 @@ impl Peers {
     }
 }
 
-/// The members of the last list.
+/// The decoded members of the last read, which the next read reuses.
 #[derive(Default)]
 pub(super) struct PeerRecords {
     members: BTreeMap<Key, Member>,

@@ -1,7 +1,7 @@
-//! An HTTP proxy. The variables `https_proxy` and `no_proxy` have the same meaning as for curl.
+//! Connects through an HTTP proxy, with CONNECT. The variables `https_proxy` and `no_proxy` have the same meaning as for curl.
 //!
-//! A directory locks an account after a few failed logins. So the process remembers that a proxy has refused a password, or has asked
-//! for a pause, and sends it nothing meanwhile.
+//! A company's user directory locks an account after a few failed logins. So the process remembers that a proxy has refused a password, or
+//! has asked for a pause, and sends it nothing meanwhile.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -102,7 +102,9 @@ impl Proxy {
     ) -> io::Result<TcpStream> {
         let tunnel = async {
             self.check_pause(target)?;
-            // A firewall of this host refuses a connection with the same kind of error as a wrong password.
+
+            // Drop the kind of this error. If a firewall of this host refuses the connection, the kind is `PermissionDenied`, which callers
+            // take for a wrong password.
             let stream = connection.await.map_err(|error| io::Error::other(error.to_string()))?;
             self.request_tunnel(stream, target).await
         };
@@ -152,6 +154,7 @@ impl Proxy {
         })
     }
 
+    /// Remembers not to use this proxy for `length`, and returns the error for the current attempt. Without a target, that applies to all.
     fn pause(
         &self,
         target: Option<&str>,

@@ -38,7 +38,8 @@ pub(crate) struct Authorities {
 }
 
 impl Authorities {
-    /// The next CA is not trusted before its key is here. So a rotation waits until the whole Raft group has that key.
+    /// Decrypts the CAs of a record. The next CA of a rotation is left out of the bundle until this member can decrypt it. The rotation
+    /// waits until all members trust that CA, and so until the whole Raft group has its seal key.
     pub(crate) fn unseal(record: &CaRecord, seal: &SealKey) -> Result<Authorities, CaError> {
         let next = record.next.clone().filter(|next| key_of(next, seal).is_some());
         Ok(Authorities {
@@ -85,7 +86,7 @@ fn unseal(key: &CaKey, seal: &SealKey) -> Result<Authority, CaError> {
     Authority::from_pem(Pem { certificate: key.certificate.clone(), key: text }).map_err(CaError::Damaged)
 }
 
-/// The one of these keys that decrypts a CA.
+/// The seal key among those in `seal` that decrypts this CA.
 pub(crate) fn key_of(authority: &CaKey, seal: &SealKey) -> Option<SealKey> {
     seal.each().find(|key| unseal(authority, key).is_ok())
 }
@@ -98,7 +99,8 @@ pub(crate) fn opens_all(record: &CaRecord, seal: &SealKey) -> bool {
         .all(|key| unseal(key, seal).is_ok())
 }
 
-/// Contains the fingerprint, so that a key cannot be decrypted for another certificate.
+/// The associated data for the encryption of a CA's key. It has the fingerprint, so that the key cannot be decrypted for another
+/// certificate.
 fn seal_purpose(fingerprint: &str) -> Vec<u8> {
     format!("appliance/ca/{fingerprint}").into_bytes()
 }

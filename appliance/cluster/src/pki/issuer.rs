@@ -93,11 +93,13 @@ impl Issuer {
             authority.issue_for_request(&subject.profile(), requests.node, lifetime, now)
         };
         let certificate = issue(&current)?;
+
         let admin_uri = subject.admin_uri();
         let (anchor, is_trusted) = (&subject.rights.admin_anchor(), !subject.rights.is_restricted);
         let admin =
             Profile::Client { user: ADMIN_USER, group: ADMIN_GROUP, member_uri: Some(&admin_uri), anchor };
         let issue_admin = |request| current.issue_for_request(&admin, request, ADMIN_LIFETIME, now);
+
         Ok(IssuedNode {
             api: previous.as_ref().filter(|_| is_trusted).map(issue).transpose()?,
             admin: requests.admin.filter(|_| is_trusted).map(issue_admin).transpose()?,
@@ -129,8 +131,8 @@ impl Issuer {
         Ok(IssuedClient { certificate, key, bundle: authorities.bundle.concat(), expires })
     }
 
-    /// Without a quorum, uses the record that this member has, because administrators need credentials to repair the
-    /// cluster.
+    /// The decrypted CAs, and the condition that their record is unchanged. Without a quorum, this uses the record that this member has,
+    /// because administrators need credentials to repair the cluster.
     async fn authorities(&self) -> Result<(Authorities, Compare), IssuerError> {
         let key = records::ca_key();
         let record = match self.records.get::<CaRecord>(&key).await {

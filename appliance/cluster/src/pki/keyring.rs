@@ -85,7 +85,7 @@ pub struct KeyringOptions<'a> {
 /// The node's keys.
 pub struct Keyring {
     files: KeyFiles,
-    /// Only the members of the Raft group have it.
+    /// The key that decrypts the CA's private key in the store. Only the members of the Raft group have it.
     seal: Mutex<Option<SealKey>>,
     subject: Mutex<NodeSubject>,
     server: Mutex<String>,
@@ -119,6 +119,7 @@ impl Keyring {
         let files = KeyFiles::open(data_dir)?;
         let old = files.load()?;
         subject.rights = rights.or(old.as_ref().map(NodeKeys::rights)).unwrap_or_default();
+
         let old_authority = if record.is_none() { load_old_authority(&files)? } else { None };
         // The cluster has a CA in its store, even if this node has not received it yet.
         let has_stored_authority = (formed || joined) && old_authority.is_none();
@@ -131,12 +132,15 @@ impl Keyring {
             }
             seal => seal,
         };
+
         let authorities = record.map(|record| match authorities(&record.value, seal.as_ref()) {
             // The node may have missed a rotation. It asks the Raft group for the key after its start.
             Err(CaError::Sealed(_)) if formed => Authorities::without_keys(&record.value),
             authorities => authorities,
         });
         let lost = || KeyringError::Lost { directory: files.path("") };
+
+        // Renew the keys with the stored CA, or keep them until that CA arrives, or create a new CA.
         let (keys, new_authority) = match authorities {
             Some(Ok(authorities)) => match (renew_at_start(old.as_ref(), &authorities, &subject, now), old) {
                 // Another member issues the new certificate after the start.
@@ -151,6 +155,7 @@ impl Keyring {
                 create(old, authority, &subject, now)?
             }
         };
+
         let keyring = Keyring {
             api_tls: watch::Sender::new(tls::api_config(&keys)?),
             peer_tls: watch::Sender::new(tls::peer_tls(&keys)?),
@@ -162,6 +167,7 @@ impl Keyring {
             files,
             seal: Mutex::new(seal),
         };
+
         if !keyring.has_new_authority() {
             keyring.save()?;
             if let Some(record) = record {
@@ -286,6 +292,7 @@ impl Keyring {
                 stored.unchanged()
             }
         };
+
         let record = {
             let new_authority = self.new_authority.lock().unwrap_or_else(PoisonError::into_inner);
             let (Some(authority), Some(seal)) = (new_authority.as_ref(), self.seal()) else { return Ok(()) };

@@ -24,7 +24,7 @@ pub fn pinned_config(key_hash: &str) -> Result<Arc<ClientConfig>, Error> {
     Ok(Arc::new(client_config(Trusted::Pinned(key_hash.to_owned()))?.with_no_client_auth()))
 }
 
-/// The same, but an expired certificate is accepted too. No secret may be sent with this configuration.
+/// Like [`pinned_config`], but accepts an expired certificate too. No secret may be sent with this configuration.
 pub(crate) fn pinned_config_without_clock(key_hash: &str) -> Result<Arc<ClientConfig>, Error> {
     Ok(Arc::new(client_config(Trusted::PinnedWithoutClock(key_hash.to_owned()))?.with_no_client_auth()))
 }
@@ -40,9 +40,9 @@ pub(super) fn client_config(trusted: Trusted) -> Result<ConfigBuilder<ClientConf
 #[derive(Debug)]
 pub(super) enum Trusted {
     Known(Arc<RootCertStore>),
-    /// The SHA-256 of its key.
+    /// The authority whose key has this SHA-256.
     Pinned(String),
-    /// The same for a host whose clock may be wrong.
+    /// Like `Pinned`, for a host whose clock may be wrong: the dates of the member's certificate are not checked.
     PinnedWithoutClock(String),
 }
 

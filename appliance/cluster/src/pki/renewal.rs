@@ -70,6 +70,7 @@ impl Renewal<'_> {
         due
     }
 
+    /// The node's own certificate and key: the old ones, or renewed ones.
     fn node(&mut self) -> Result<Pem, IssueError> {
         let Renewal { old, authorities, subject, now, .. } = *self;
         let reason = old.map_or_else(missing, |old| self.check_node(&old.node, &authorities.current));
@@ -78,6 +79,7 @@ impl Renewal<'_> {
         {
             return Ok(old.node.clone());
         }
+
         let key = old.map(|old| old.node.key.clone()).filter(|key| rcgen::KeyPair::from_pem(key).is_ok());
         match key {
             Some(key) => {
@@ -90,7 +92,7 @@ impl Renewal<'_> {
         }
     }
 
-    /// During a rotation, clients still get a certificate of the previous authority.
+    /// The certificate that the API shows to clients during a rotation, which the previous CA issues. `None` outside of a rotation.
     fn api(&mut self, node: &Pem) -> Result<Option<String>, IssueError> {
         let Renewal { old, authorities, subject, .. } = *self;
         let old_api = old.and_then(|old| old.api.as_ref());
@@ -99,6 +101,7 @@ impl Renewal<'_> {
             self.add_reason("the certificate of the previous CA", reason);
             return Ok(None);
         };
+
         // At the beginning of a rotation, this is the node's certificate.
         let kept = old_api.or(old.map(|old| &old.node.certificate));
         let kept = kept.map(|certificate| Pem { certificate: certificate.clone(), key: node.key.clone() });
@@ -111,6 +114,7 @@ impl Renewal<'_> {
         }
     }
 
+    /// The certificate and key for `admin.kubeconfig`: the old ones, or new ones.
     fn admin(&mut self) -> Result<Pem, IssueError> {
         let Renewal { old, authorities, subject, now, .. } = *self;
         let is_revoked =
@@ -122,6 +126,7 @@ impl Renewal<'_> {
                 .or_else(|| check_uri(&old.certificate, &uri))
                 .or_else(|| is_revoked.then(|| "it is revoked".to_owned()))
         });
+
         match (self.add_reason("the administrator's certificate", reason), old) {
             (false, Some(old)) => Ok(old.clone()),
             _ => {

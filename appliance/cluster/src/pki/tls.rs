@@ -22,7 +22,7 @@ const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 /// authorities also applies to them.
 const SESSIONS_MAX: usize = 128;
 
-/// How a host gets a certificate again. Only a host with the seal key could issue one to itself, and it does so without advice.
+/// The advice for a host that has lost its certificate. A host with the seal key never needs it, because it issues a new one itself.
 pub(super) const NEW_CERTIFICATE: &str = "The rules of this host stay in force. Restore the folder pki from a backup, or run \
     \"appliance reset\" here, and let the host join again under its name. The cluster then names the \"member replace\" that \
     admits it with its labels and its rules";

@@ -1,4 +1,4 @@
-//! The author of writes that the node itself makes, the source of each author, and the clock for their time.
+//! Builds the [`Author`] that is stored with each revision: who wrote it, from where, why and when.
 //!
 //! The time is read before a command is proposed, so that all members store the same.
 
@@ -7,8 +7,8 @@ use time::OffsetDateTime;
 
 use crate::records::MemberId;
 
-/// Where the rights of an author come from. The source of a revision has it after the address, because the format of an author
-/// is fixed.
+/// Where the rights of an author come from. [`Author`] has a fixed format without such fields, so they are appended to the address in its
+/// `source`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Provenance {
     /// The node whose socket or files were used.
@@ -58,7 +58,7 @@ impl Provenance {
     }
 }
 
-/// This node, with the user name of its certificate.
+/// The author of a write that this node makes itself. It has the user name of the node's certificate.
 pub fn node(name: &str, reason: &str) -> Author {
     Author {
         name: format!("system:node:{name}"),

@@ -1,12 +1,12 @@
-//! The feature level: which objects all members of the cluster can enforce.
+//! The feature level: a number that says which objects all members of the cluster can enforce. It makes rolling upgrades safe.
 //!
-//! Each version supports a level, and each member reports it in its record. The level of the cluster is in the store;
-//! it rises when all members support it ([`crate::members::raise_feature_level`]). The API refuses objects that need a higher
-//! level.
+//! Each version supports a level, and each member reports it in its record. The level of the cluster is in the store, and rises when all
+//! members support a higher one ([`crate::members::raise_feature_level`]). The API refuses objects that need a higher level than the
+//! cluster has. For example, a rule with a DNS name is refused until all members support level 12.
 //!
-//! An operator can raise the level without members that are switched off. When such a member returns, it keeps its last
-//! ruleset until it is upgraded. Its syncer does that. Versions that cannot, or that do not understand the messages of this
-//! level, are refused by the transport ([`oldest_protocol`]), and receive no new policy.
+//! An operator can raise the level without members that are switched off. When such a member returns, it sees the higher level, and keeps
+//! its last ruleset until it is upgraded. Versions that are too old for that, or that do not understand the messages of this level, are
+//! refused by the transport ([`oldest_protocol`]), and receive no new policy.
 
 use appliance_consensus::transport;
 use appliance_resources::blocks::only_host;
@@ -254,7 +254,7 @@ pub fn is_too_old(reader: &Reader) -> bool {
     of_cluster(reader).is_ok_and(|level| level > supported())
 }
 
-/// A record that cannot be read was written by a version that this one cannot follow.
+/// The level in the stored record. An unreadable record counts as the highest level, because a much newer version must have written it.
 pub(crate) fn level_of(record: &[u8]) -> u32 {
     records::decode::<LevelRecord>(record).map_or(u32::MAX, |record| record.level)
 }

@@ -1,4 +1,5 @@
-//! The record in which a host describes its network. No rule in any kernel depends on it.
+//! The record in which a host describes its network to the cluster, including the DNAT rules of other programs. Traces, warnings and the
+//! planner read it. No rule in any kernel depends on it.
 
 use std::collections::BTreeMap;
 
@@ -9,12 +10,13 @@ use serde::{Deserialize, Serialize};
 
 use super::{decode, network_key};
 
-/// Older versions know only `rules` and `interfaces`.
+/// The stored form of a [`HostNetwork`]. The DNAT rules have a field of their own, because older versions know only `rules` and
+/// `interfaces`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct NetworkRecord {
     /// The DNAT rules of the other tables.
     pub rules: Vec<NatRule>,
-    /// The interfaces that an `interfaceName` stands for, where these are others: after a rename, or below a bridge.
+    /// The real interfaces behind the `interfaceName` of an endpoint, where they have other names: after a rename, or below a bridge.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub interfaces: BTreeMap<String, Vec<String>>,
     /// The rest of the description.

@@ -53,7 +53,8 @@ pub struct MemberRecord {
     /// The site of its host. Replicas prefer to follow a member in their own site.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub site: String,
-    /// A hardware address of its host. Two processes of one member overwrite each other's, also if they have the same IP address.
+    /// A hardware address of its host. With it, two copies of one member write different records and notice each other, even if they have
+    /// the same IP address.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub hardware: String,
     /// The file system of its data directory is nearly full.
@@ -256,7 +257,8 @@ pub struct RemovedRecord {
     /// The protection of its host was deleted with it. If the host still receives that change, it keeps its last rules.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub purged: bool,
-    /// As in the member's record, like the following fields. Versions before 0.7.0 did not record it.
+    /// This field and the following ones are copied from the member's record. This one is `None` if a version before 0.7.0 has removed the
+    /// member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restricted: Option<bool>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

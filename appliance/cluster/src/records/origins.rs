@@ -1,8 +1,9 @@
-//! What a cluster knows about the earlier clusters whose hosts it takes over.
+//! Records how much of an earlier cluster's history this cluster has. A recovery or a restore makes a new cluster, which the hosts of the
+//! old one then join. Each of them must know whether the new cluster has the changes that it enforces.
 //!
-//! A recovery has the current data of the old cluster, so it records the last revision of that data. A snapshot can be of any age, and
-//! even of a history that the old cluster gave up later. A restore that keeps the members therefore records [`UNKNOWN`], and each host
-//! compares the restored rules with its own.
+//! A recovery has the current data of the old cluster, so it records the last revision of that data. A snapshot can be of any age, and even
+//! of a history that the old cluster gave up later. A restore that keeps the members therefore records [`UNKNOWN`], and each host compares
+//! the restored rules with its own.
 
 use appliance_storage::Op;
 
@@ -27,7 +28,7 @@ pub(crate) fn is_snapshot(
     Ok(records.get_local::<u64>(&origin_key(cluster))?.is_some_and(|last| last.value == UNKNOWN))
 }
 
-/// Whether a restore that kept the members came before the last recovery, or was that recovery.
+/// Whether any earlier cluster is recorded as [`UNKNOWN`], so that this cluster descends from a restore that kept the members.
 pub(crate) fn has_snapshot(records: &RecordStore) -> Result<bool, RecordStoreError> {
     Ok(records.list_local::<u64>(ORIGINS)?.iter().any(|last| last.value == UNKNOWN))
 }

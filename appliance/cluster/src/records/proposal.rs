@@ -47,6 +47,7 @@ pub(crate) async fn change_members(raft: &Raft, change: MemberChange) -> Result<
     CHANGE_RETRY.run(is_temporary, || raft.change_members(change)).await
 }
 
+/// Calls `attempt` until it succeeds, fails for good, or the time is over. An unknown outcome extends the time by [`UNCERTAIN_FACTOR`].
 async fn repeat<F>(
     timeout: Duration,
     when_busy: WhenBusy,
@@ -69,6 +70,7 @@ where
         if error == ProposeError::Uncertain {
             (uncertain, deadline) = (true, last_deadline);
         }
+
         let pause = random_pause();
         let when_busy = if uncertain { WhenBusy::Wait } else { when_busy };
         if !is_temporary(&error, when_busy) || Instant::now() + pause >= deadline {

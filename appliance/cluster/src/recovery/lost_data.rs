@@ -33,7 +33,7 @@ pub async fn run(cluster: ClusterHandle) {
     }
 }
 
-/// Whether the data is lost. New files in the data directory would then be in the way of the rescue.
+/// Whether the data directory is lost. Other tasks must then write no files there, because these would be in the way of the rescue.
 pub(super) fn is_lost(cluster: &ClusterHandle) -> Result<bool, FileError> {
     // Raft needs a second to notice the loss.
     let has_log = files::exists(&cluster.data_dir.join(layout::WAL))?;
@@ -50,6 +50,7 @@ fn describe(cluster: &ClusterHandle, file: &Path, voters: &[u64]) -> Message {
     Message::from(alarm).then(remedy(cluster, voters))
 }
 
+/// The steps that rescue the data. They depend on whether the other voters have a quorum without this member.
 fn remedy(cluster: &ClusterHandle, voters: &[u64]) -> Message {
     let name = &cluster.node_name;
     let directory = quoted(&cluster.data_dir.to_string_lossy());

@@ -1,7 +1,8 @@
-//! Replaces the data of a node by a new cluster with one member, from a snapshot.
+//! Replaces the data of a node by a new cluster with one member, from a snapshot. Both `snapshot restore` and `recover` end here: the first
+//! with a backup, the second with the node's own current data.
 //!
-//! The new cluster has its own id, so members of the old one cannot connect to it. Its revisions start far above
-//! those of the old one, so clients cannot mistake one revision for the other.
+//! The new cluster has its own id, so members of the old one cannot connect to it. Its revisions start far above those of the old one, so
+//! clients cannot mistake one revision for the other. The old members become *absent* hosts, which can join again.
 
 use std::path::Path;
 
@@ -36,7 +37,7 @@ const BATCH_MAX: usize = 128;
 /// No `admin.kubeconfig` has this generation, so a record with it makes all copies invalid.
 const REVOKED_GENERATION: u32 = u32::MAX / 2;
 
-/// What to build.
+/// The parameters of the new cluster.
 pub(crate) struct RecoveryPlan<'a> {
     pub(crate) data_dir: &'a Path,
     /// The only member.
@@ -51,7 +52,7 @@ pub(crate) struct RecoveryPlan<'a> {
     /// Whether the node has only the name of its host. Endpoints belong to a node by name, so a wrong name would open
     /// the host.
     pub(crate) is_default_name: bool,
-    /// For a backup whose members return by themselves.
+    /// The hosts that may return by themselves after a restore with `--keep-members`.
     pub(crate) kept: Option<&'a KeptMembers>,
 }
 
@@ -89,6 +90,7 @@ impl RecoveryPlan<'_> {
         directory: &Path,
         now: OffsetDateTime,
     ) -> Result<(SnapshotInfo, SnapshotCa), OperatorError> {
+        // Rewrite the snapshot for the new cluster, and load it into a new store.
         let first_snapshot = directory.join(FIRST_SNAPSHOT);
         let cluster = self.identity.store_cluster();
         let origin = inspect(snapshot)?;
@@ -100,6 +102,7 @@ impl RecoveryPlan<'_> {
             without: self.left_out(),
         };
         let info = write_new_cluster(snapshot, &first_snapshot, &parameters)?;
+
         let options = StoreOptions { cluster: Some(cluster), ballast_bytes: 0, ..StoreOptions::default() };
         let mut store = Store::open(&directory.join(layout::STORE), options)?;
         store.restore_from(&first_snapshot)?;
@@ -107,6 +110,8 @@ impl RecoveryPlan<'_> {
             let (_, nodes) = store.reader().list(&Key::from(ResourceKey::prefix(Kind::Node, None)))?;
             check_node_exists(&nodes, &self.identity.node_name)?;
         }
+
+        // Adapt the records of the old cluster.
         let ca = match self.kept {
             Some(kept) => self.keep_members(kept, &mut store, directory)?,
             None => self.delete_unusable_ca(&mut store)?,
@@ -119,14 +124,17 @@ impl RecoveryPlan<'_> {
             self.apply(&mut store, "the last revision of the old cluster", vec![last_revision])?;
         }
         self.retire_members(&mut store, now)?;
+
         // If the store is damaged later, it is repaired from its newest snapshot and the log. The log begins after
         // these entries, so the snapshot must contain them.
         store.export()?;
         store.checkpoint()?;
         let applied = store.applied_index();
         drop(store);
+
         let raft = RaftConfig::new(self.identity.member_id.0, directory);
         offline::create_log(&RaftConfig { cluster: self.identity.log_cluster(), ..raft }, applied)?;
+
         let identity = self.identity.clone();
         let identity = match ca {
             SnapshotCa::Kept => identity.with_log(),
@@ -139,7 +147,8 @@ impl RecoveryPlan<'_> {
         Ok((info, ca))
     }
 
-    /// Keeps the CA, and lets the hosts compare their rules. A device that comes with a token of the snapshot is refused and reported.
+    /// Prepares the return of the old hosts: keeps the CA, and makes each host compare its rules with the restored ones. The tokens of the
+    /// snapshot are revoked, so a device that comes with one is refused and reported.
     fn keep_members(
         &self,
         kept: &KeptMembers,
@@ -161,6 +170,7 @@ impl RecoveryPlan<'_> {
         Ok(SnapshotCa::Kept)
     }
 
+    /// Decides whether the new cluster can keep the CA of the snapshot, and deletes its record otherwise.
     fn delete_unusable_ca(&self, store: &mut Store) -> Result<SnapshotCa, OperatorError> {
         let key = records::ca_key();
         let stored = store.reader().get(&key)?;
@@ -191,14 +201,18 @@ impl RecoveryPlan<'_> {
             }
             self.apply(store, "members of the old cluster", then)?;
         }
+
         let action =
             if self.is_backup { "restored the cluster from a snapshot" } else { "recovered the cluster" };
         self.apply(store, "", vec![audit::entry(action)?])
     }
 
+    /// The write that turns an old member into an absent host. A member that cannot return gets a tombstone instead: this host itself, one
+    /// that was leaving, and one that the operator has left out.
     fn retire(&self, mut host: MemberRecord, now: OffsetDateTime) -> Result<Op, RecordStoreError> {
-        // It may have got the key after the backup.
+        // An unrestricted host may have got the seal key after the backup.
         host.keyless &= host.restricted || !self.is_backup;
+
         let has_name = host.name == self.identity.node_name;
         let is_left_out = self.kept.is_some_and(|kept| kept.leave_out.contains(&host.name));
         if !has_name && !host.leaving && !is_left_out && Some(host.id) != self.predecessor {
@@ -208,6 +222,7 @@ impl RecoveryPlan<'_> {
             }
             return record_store::put(records::absent_key(host.id), &host);
         }
+
         // Copies of this host's kubeconfig stay valid. After a backup, the name may belong to a host that was removed.
         let is_this_host =
             Some(host.id) == self.predecessor || (has_name && !self.is_backup && !host.leaving);
@@ -218,7 +233,8 @@ impl RecoveryPlan<'_> {
         )
     }
 
-    /// The names of the old members, trials, and records that every node writes again after its start.
+    /// The prefixes that the new cluster does not take from the snapshot: the names of the old members, trials, the archive, the records
+    /// that every node writes again after its start, and after a backup the credentials.
     ///
     /// The records of removed members stay: with the old CA, the certificates of removed hosts are still valid.
     fn left_out(&self) -> Vec<Key> {
@@ -236,6 +252,7 @@ impl RecoveryPlan<'_> {
         prefixes.into_iter().map(Key::from).chain(of_kinds).collect()
     }
 
+    /// Applies operations directly to the new store, which has no Raft yet.
     fn apply(&self, store: &mut Store, reason: &str, then: Vec<Op>) -> Result<(), OperatorError> {
         let author = author::node(&self.identity.node_name, reason);
         let command = Command::Txn { author, compare: Vec::new(), then, otherwise: Vec::new() };

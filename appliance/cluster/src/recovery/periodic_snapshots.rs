@@ -133,7 +133,7 @@ async fn attempt(
     Ok(())
 }
 
-/// Writes a snapshot if the newest is old enough and has another revision, and deletes the surplus files.
+/// Writes a snapshot if a regular or an early one is due, and deletes the surplus files. Returns the path of the new file.
 fn write_if_due(
     directory: &Path,
     reader: &Reader,
@@ -149,6 +149,7 @@ fn write_if_due(
     if reader.records() == 0 {
         return Ok(None);
     }
+
     let is_early = !is_due(names.last(), revision, schedule.interval, now);
     if is_early
         && let Some(newest) = names.last()
@@ -169,7 +170,8 @@ fn write_if_due(
     Ok(Some(path))
 }
 
-/// The position of the first file that has followed its predecessor within the interval, unless a file has a time in the future.
+/// The position of the oldest early snapshot: the first file that has followed its predecessor within the interval. `None` if there is
+/// none, or if a file with a time in the future must be deleted first.
 fn first_early(names: &[SnapshotName], interval: Duration, now: OffsetDateTime) -> Option<usize> {
     if names.first()?.at > now {
         return None;
@@ -177,8 +179,11 @@ fn first_early(names: &[SnapshotName], interval: Duration, now: OffsetDateTime) 
     (1..names.len()).find(|position| names[*position].at - names[position - 1].at < interval)
 }
 
-/// The pauses count from the last change of this host's endpoint, which includes the end of an observation. A host without the
-/// endpoint of `protect` uses the oldest endpoint of the cluster. So a new host does not make a whole fleet write snapshots.
+/// Whether an early snapshot is due. That is so if the endpoint of this host has changed since the newest snapshot, or if as much time has
+/// passed since that snapshot as between the change and the snapshot. So the pauses double.
+///
+/// The end of an observation is such a change too. A host without the endpoint of `protect` uses the oldest endpoint of the cluster, so a
+/// new host does not make a whole fleet write snapshots.
 fn is_due_early(
     newest: &SnapshotName,
     reader: &Reader,
@@ -205,7 +210,8 @@ fn is_due_early(
     Ok(now - newest.at >= Duration::from_secs(seconds))
 }
 
-/// If all files have a time in the future, a snapshot is due: the clock was corrected.
+/// Whether the store has changed since the newest file, and that file is older than `interval`. If all files have a time in the future, the
+/// clock was corrected, and their age does not count.
 fn is_due(newest: Option<&SnapshotName>, revision: u64, interval: Duration, now: OffsetDateTime) -> bool {
     newest
         .is_none_or(|newest| newest.revision != revision && (now < newest.at || now - newest.at >= interval))

@@ -1,7 +1,8 @@
-//! Asks the members that this node knows for their status, when Raft has no contact with them.
+//! Asks the APIs of the known members for their status, when Raft has no contact with them.
 //!
-//! Before a recovery makes a new cluster, they must not have a quorum. Otherwise there would be two clusters that filter the same hosts
-//! with different policies.
+//! Before a recovery makes a new cluster, the other members must not have a quorum. Otherwise there would be two clusters that filter the
+//! same hosts with different policies. With the same request, a host finds the cluster that was recovered from its own, and a removed host
+//! learns that it was approved again or replaced by a copy.
 
 use std::path::Path;
 use std::pin::pin;
@@ -13,7 +14,7 @@ use futures_util::stream::FuturesUnordered;
 
 use crate::data_dir::node_identity::{NodeIdentity, cluster_number};
 use crate::peers::entry::Entry;
-use crate::peers::member_client::{self, Identity, RequestError, Server};
+use crate::peers::member_client::{self, RequestError, Server, ServerIdentity};
 use crate::peers::peers_file;
 use crate::pki::key_files::KeyFiles;
 use crate::pki::tls;
@@ -52,35 +53,37 @@ impl Found {
 /// Members that do not answer, or that belong to another cluster, do not count.
 pub async fn find_quorum(data_dir: &Path, identity: &NodeIdentity) -> Option<String> {
     let is_wanted = |status: &QuorumStatus| status.quorum && status.cluster == identity.cluster_id;
-    find(data_dir, identity, Identity::MemberOf, path::STATUS, is_wanted).await.member()
+    find(data_dir, identity, ServerIdentity::MemberOf, path::STATUS, is_wanted).await.member()
 }
 
-/// The same for a member of a cluster that was recovered or restored from this node's cluster.
+/// Searches for a member of a cluster that was recovered or restored from this node's cluster, and that has a quorum.
 pub(crate) async fn find_successor(data_dir: &Path, identity: &NodeIdentity) -> Found {
     let is_wanted =
         |status: &QuorumStatus| status.quorum && status.recovered_from.as_ref() == Some(&identity.cluster_id);
-    find(data_dir, identity, Identity::SuccessorOf, path::STATUS, is_wanted).await
+    find(data_dir, identity, ServerIdentity::SuccessorOf, path::STATUS, is_wanted).await
 }
 
-/// The same for a member that would let this removed node join again. The request tells the members that the node wants that.
+/// Searches for a member that would let this removed node join again. The request also tells the members that the node wants that.
 pub(crate) async fn find_approval(data_dir: &Path, identity: &NodeIdentity) -> Found {
     let path = format!("{}?{RETURNING}", path::STATUS);
 
-    find(data_dir, identity, |_| Identity::Any, &path, |status| status.is_caller_approved).await
+    find(data_dir, identity, |_| ServerIdentity::Any, &path, |status| status.is_caller_approved).await
 }
 
 /// Whether a member reports that another node has joined in place of this one.
 pub(crate) async fn is_replaced(data_dir: &Path, identity: &NodeIdentity) -> bool {
     let found =
-        find(data_dir, identity, Identity::MemberOf, path::STATUS, |status| status.is_caller_replaced);
+        find(data_dir, identity, ServerIdentity::MemberOf, path::STATUS, |status| status.is_caller_replaced);
 
     found.await.member().is_some()
 }
 
+/// Asks all known addresses at once, and returns the first member whose status is wanted. `server_identity` gets the id of this node's
+/// cluster, and says what the certificate of a server must prove.
 async fn find(
     data_dir: &Path,
     identity: &NodeIdentity,
-    server_identity: fn(u128) -> Identity,
+    server_identity: fn(u128) -> ServerIdentity,
     path: &str,
     is_wanted: impl Fn(&QuorumStatus) -> bool,
 ) -> Found {
@@ -117,7 +120,7 @@ async fn find(
 fn servers(
     data_dir: &Path,
     identity: &NodeIdentity,
-    server_identity: fn(u128) -> Identity,
+    server_identity: fn(u128) -> ServerIdentity,
 ) -> Option<Vec<(String, Server)>> {
     let others = peers_file::load_others(data_dir, identity);
     let addresses = others.iter().flat_map(|peer| peer.api.iter().map(|address| (&peer.name, address)));

@@ -1,7 +1,8 @@
-//! A host that its cluster does not admit keeps asking, so that both sides have an alarm, and joins when an operator has approved it.
+//! Lets a host that its cluster does not admit keep asking. Both sides then have an alarm, and the host joins as soon as an operator has
+//! approved it.
 //!
-//! That is a host which a restored snapshot lacks, or one that was removed while it was away. A host that was connected at its removal
-//! does not ask, because the operator has retired it on purpose.
+//! This concerns a host that a restored snapshot lacks, and one that was removed while it was away. A host that was connected at its
+//! removal does not ask, because the operator has retired it on purpose.
 
 use std::path::Path;
 use std::time::Duration;
@@ -22,7 +23,8 @@ use crate::recovery::reseed;
 /// The name of the alarm on the host.
 pub const ALARM: &str = "not admitted";
 
-/// A removal ends the connection of a member a moment before the member learns the reason.
+/// A member counts as away after this time without a quorum. A shorter time would include each removal, which ends the connection a moment
+/// before the member learns the reason.
 const AWAY_AFTER: Duration = Duration::from_secs(10);
 
 /// The pause between two requests is half of the time since the first one, within these limits.
@@ -53,7 +55,7 @@ pub fn note_removal(data_dir: &Path, member: MemberId) -> Result<(), FileError> 
     files::write_json(&data_dir.join(layout::REMOVED_WHILE_AWAY), &member)
 }
 
-/// Runs on a removed node.
+/// Runs on a removed node. If the node was away at its removal, this asks the members until one admits it.
 pub async fn run(cluster: ClusterHandle, identity: NodeIdentity) {
     let noted = files::read_json(&cluster.data_dir.join(layout::REMOVED_WHILE_AWAY));
     if !noted.is_ok_and(|member| member == Some(cluster.member)) {
@@ -70,7 +72,8 @@ pub async fn run(cluster: ClusterHandle, identity: NodeIdentity) {
     }
 }
 
-/// What a removed host says about itself, unless it has the words of its cluster or was retired with `leave --open`.
+/// The notice of a removed host about its removal. `None` if an alarm with the cluster's own refusal explains it already, or if the host
+/// has left with `leave --open`.
 pub fn describe_removal(cluster: &ClusterHandle) -> Option<Message> {
     let is_explained = !cluster.alarms.messages_of(ALARM).is_empty() || left_open::is_set(&cluster.data_dir);
     let removal = Message::from(
@@ -104,7 +107,7 @@ pub(super) async fn pause(first_request: Instant) {
     sleep_unless_skipped((first_request.elapsed() / 2).clamp(PAUSE_MIN, PAUSE_MAX)).await;
 }
 
-/// A test can shorten the pauses of a search to one second.
+/// Sleeps for `pause`. A test can shorten that to one second.
 pub(super) async fn sleep_unless_skipped(pause: Duration) {
     sleep(pause.saturating_sub(test_clock::skipped("search")).max(Duration::from_secs(1))).await;
 }

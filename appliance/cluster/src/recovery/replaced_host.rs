@@ -1,7 +1,7 @@
-//! A host that returns after a copy of its disk has joined in its place.
+//! Raises the alarms about a host that returns after a copy of its disk has joined in its place.
 //!
-//! Its member id is removed, and only an operator knows which of the two machines is wanted. So the host keeps asking the members for
-//! their status, and both sides have an alarm for as long as it does.
+//! The member id of that host is removed, and only an operator knows which of the two machines is wanted. So the host keeps asking the
+//! members for their status, and both sides have an alarm for as long as it does.
 
 use std::time::Duration;
 

@@ -81,9 +81,11 @@ pub fn restore(options: &Options) -> Result<Restored, OperatorError> {
     snapshot_file::read(&options.file, |_| false)?;
     let kept = kept_members(options)?;
     accept_seal_key(&options.data_dir)?;
+
     let data_dir = DataDir::open(&options.data_dir)?;
     let data_dir = data_dir.path();
     staging::finish(data_dir)?;
+
     let stored = node_identity::load(data_dir)?;
     if stored.is_none()
         && let Some(example) = unexpected_file(data_dir)?
@@ -95,6 +97,7 @@ pub fn restore(options: &Options) -> Result<Restored, OperatorError> {
         )
         .into());
     }
+
     let is_default_name = is_default_name(options, stored.as_ref());
     let node_name = node_name(options, stored.as_ref())?;
     let predecessor = stored.as_ref().map(|stored| stored.member_id);
@@ -103,6 +106,7 @@ pub fn restore(options: &Options) -> Result<Restored, OperatorError> {
         None => NodeIdentity::founder(node_identity::new_cluster_id(), MemberId::random(), node_name),
     };
     let identity = identity.with_recovered_from(kept.as_ref().map(|kept| kept.cluster.clone()));
+
     let plan = RecoveryPlan {
         data_dir,
         identity: &identity,
@@ -114,12 +118,13 @@ pub fn restore(options: &Options) -> Result<Restored, OperatorError> {
     };
     let made = plan.run(&options.file, Staging::begin(data_dir)?)?;
 
-    // The new store has higher revisions, so the node could take it for the successor of the one that it has enforced.
+    // Forget the enforced revision. The new store has higher revisions, so the node could take it for a continuation of the old one.
     files::remove(&data_dir.join(layout::DATAPLANE).join(REVISION_FILE))?;
     Ok(made)
 }
 
-/// Whether the snapshot must have a node with this name. On a new machine, the package has started a node under the host name.
+/// Whether nobody has chosen the node's name, so that the snapshot must have a node with it. With `--keep-members`, a stored name counts as
+/// not chosen either: on a new machine, the package has started a node under the host name.
 fn is_default_name(options: &Options, stored: Option<&NodeIdentity>) -> bool {
     options.node_name.is_none() && (stored.is_none() || options.keep_members.is_some())
 }

@@ -32,10 +32,11 @@ pub(crate) enum SnapshotCa {
 }
 
 impl SnapshotCa {
-    /// `record` is `None` in a snapshot of an old version, which had the CA in files.
+    /// Decides about the CA in `record`, from the keys in the data directory. `record` is `None` in a snapshot of an old version, which had
+    /// the CA in files.
     ///
-    /// For a backup, this host must also still trust every CA in it. The seal key does not show this, because older
-    /// versions kept it in a rotation. Without `pki/ca.crt`, only the private key is checked.
+    /// This host must be able to decrypt the private key. For a backup, it must also still trust every CA in the record. The seal key does
+    /// not show this, because older versions kept it in a rotation. Without `pki/ca.crt`, only the private key is checked.
     pub(crate) fn examine(data_dir: &Path, record: Option<&CaRecord>, is_backup: bool) -> SnapshotCa {
         let text = |name| files::read_text(&data_dir.join(name)).ok().flatten();
         let trusted = fingerprints(&split_bundle(&text(TRUSTED).unwrap_or_default()));
@@ -46,6 +47,7 @@ impl SnapshotCa {
                 own.iter().filter_map(|pem| Certificate::from_pem(pem).ok()).any(|ca| is_from_rotation(&ca));
             return if was_rotated { SnapshotCa::RotatedOut } else { SnapshotCa::OtherCluster };
         }
+
         let has_key = match record {
             Some(record) => {
                 let seal = text(SEAL_KEY).and_then(|text| SealKey::from_base64(&text).ok());

@@ -15,7 +15,7 @@ use crate::members::cluster_handle::ClusterHandle;
 use crate::recovery::quorum_probe::{self, Found};
 use crate::recovery::readmission;
 
-/// An election is much faster. A recovery takes longer.
+/// How long the node waits for a quorum before it searches. An election is much faster, and a recovery takes longer.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Between two searches; the longest is twice that. Random, because all hosts search at the same time.
@@ -24,6 +24,8 @@ const INTERVAL: Duration = Duration::from_secs(10);
 /// Runs until the node stops.
 pub async fn run(cluster: ClusterHandle, identity: NodeIdentity) {
     let raft = cluster.records.raft();
+
+    // The time since which the new cluster has refused this host, which then needs an approval.
     let mut first_refusal = None;
 
     loop {

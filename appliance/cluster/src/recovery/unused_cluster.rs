@@ -55,7 +55,7 @@ pub fn finish(data_dir: &DataDir) -> Result<(), FileError> {
     files::sync(data_dir.path())
 }
 
-/// Exists until the deletion is complete, in a folder that does not belong to the member.
+/// The file that marks the data as given up. It is in a folder that the deletion spares, so it exists until the deletion is complete.
 fn marker(data_dir: &DataDir) -> PathBuf {
     data_dir.join(layout::JOINING).join("unused-cluster")
 }
@@ -66,7 +66,8 @@ fn is_alone(data_dir: &DataDir, identity: &NodeIdentity) -> bool {
     is_founder && peers_file::load_others(data_dir.path(), identity).is_empty()
 }
 
-/// The first host of a cluster can have the same settings as the hosts that join it.
+/// Whether the token names another CA than that of this node. The first host of a cluster can have the same settings as the hosts that join
+/// it, and must keep its cluster.
 fn is_of_other_cluster(data_dir: &DataDir, token: &TokenText) -> bool {
     let own = KeyFiles::try_load(data_dir.path()).and_then(|keys| keys.pin());
 

@@ -1,4 +1,5 @@
-//! A store that applies one write with another value than the other members, as a flipped bit would. Debug builds only.
+//! An injected fault for tests: a store that applies one write with another value than the other members, as a flipped bit would. It proves
+//! that the members notice diverged data. Only debug builds have it.
 
 use std::path::{Path, PathBuf};
 

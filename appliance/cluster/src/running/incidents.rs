@@ -1,4 +1,6 @@
-//! Raises alarms about copied disks, wrong clocks and a proxy that refuses this host, with the name of the host and the remedy.
+//! A task that raises alarms about copied disks, wrong clocks and a proxy that refuses this host. Each alarm names the host and the remedy.
+//!
+//! The transport notices most of these problems on its connections, and records each as an [`Incident`].
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,7 +18,7 @@ use crate::recovery::replaced_host;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// While the certificates of the voters are valid, their records are read in one of this many intervals.
+/// The expiry of the voters' certificates is read once in this many intervals, and in every interval once it has passed.
 const INTERVALS_FOR_EXPIRY: usize = 150;
 
 /// The name of the alarms.
@@ -44,7 +46,9 @@ pub(crate) async fn run(cluster: ClusterHandle) {
         if round == 0 || valid_until < Some(now) {
             valid_until = last_expiry(&cluster, &status.voters);
         }
-        // An end before the earliest possible time shows that the other clock is wrong.
+
+        // The other voters work, so if all their certificates seem expired, the clock of this host is wrong. An expiry before the earliest
+        // possible time would instead show a wrong clock at the issuer.
         if status.has_quorum() && valid_until.is_some_and(|end| (clock::EARLIEST..now).contains(&end)) {
             let alarm = wrong_clock()
                 .then(", when the certificates of the other ")
@@ -94,7 +98,7 @@ fn last_expiry(cluster: &ClusterHandle, voters: &[u64]) -> Option<OffsetDateTime
     others.filter_map(end).max()
 }
 
-/// This node.
+/// What this node knows when it describes an incident.
 struct Observer<'a> {
     name: &'a str,
     members: &'a [MemberRecord],
@@ -105,6 +109,7 @@ struct Observer<'a> {
 }
 
 impl Observer<'_> {
+    /// The alarm for an incident. `None` if it needs none.
     fn describe(&self, incident: &Incident) -> Option<Message> {
         let own = self.name;
         let today = self.now.date();

@@ -116,6 +116,7 @@ impl OpenMember {
         if identity.has_log && !log.is_dir() {
             return Err(MemberError::LogMissing { path: log });
         }
+
         let (path, cluster) = (data_dir.join(layout::STORE), Some(identity.store_cluster()));
         let store = spawn_blocking(move || {
             let store = Store::open(
@@ -132,9 +133,11 @@ impl OpenMember {
             }
             Ok(store)
         });
+
         let raft = raft_config(settings, identity, data_dir.path());
         let log_config = raft.clone();
         let log = spawn_blocking(move || LogFiles::open(&log_config));
+
         let (store, log) = tokio::join!(store, log);
         let store: Store = store.unwrap_or(Err(MemberError::Thread))?;
         let log = log.map_err(|_| MemberError::Thread)??;
@@ -180,6 +183,7 @@ pub struct Member {
 }
 
 impl Member {
+    /// Starts the peer directory, the transport and Raft.
     pub async fn start(
         open: OpenMember,
         options: MemberOptions<'_>,
@@ -188,6 +192,7 @@ impl Member {
         let MemberOptions { data_dir, identity, reports, .. } = options;
         let OpenMember { store, log, raft: raft_config } = open;
         let reader = store.reader();
+
         let local = LocalMember {
             id: identity.member_id,
             cluster: identity.cluster_id.clone(),
@@ -198,6 +203,7 @@ impl Member {
             data_dir: data_dir.path().to_owned(),
         };
         let directory = PeerDirectory::start(local.clone(), reader.clone(), tasks);
+
         let origin = if identity.joined.is_some() { Origin::Join } else { Origin::NewCluster };
         let (received, receiver) = mpsc::channel(node_reports::WAITING_MAX);
         let (questions, asked) = mpsc::channel(QUESTIONS_WAITING_MAX);
@@ -228,6 +234,7 @@ impl Member {
                 (sender, Some(transport))
             }
         };
+
         #[cfg(debug_assertions)]
         let store = crate::running::divergence::DivergingStore::new(store, data_dir.path());
         let raft = spawn_blocking(move || {
@@ -242,6 +249,7 @@ impl Member {
                 directory.published.removed.subscribe(),
             )
         });
+
         let peers = directory.published.peers.subscribe();
         // Reports and questions come from the transport, which a removed member lacks.
         let (lifetime, questions) = match &transport {
@@ -380,7 +388,7 @@ fn ticks(time: Duration, tick: Duration) -> u32 {
     u32::try_from(time.as_nanos() / tick.as_nanos().max(1)).unwrap_or(u32::MAX).max(1)
 }
 
-/// For a removed member.
+/// The sender for the Raft messages of a removed member, which has no transport.
 fn discard_messages() -> Sender {
     Box::new(|messages: Vec<Outgoing>| {
         tracing::trace!("this member is removed: {} messages are not sent", messages.len());

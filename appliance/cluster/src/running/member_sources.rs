@@ -1,7 +1,10 @@
-//! Records the addresses from which members connect, which differ from the advertised ones behind NAT.
+//! A task with two jobs, which both keep a ClusterAccess from cutting off a member.
 //!
-//! A ClusterAccess does not apply to these addresses, and a restricted host can report no other one as its own. If the address of a
-//! member changes, the member loses its connection. The others notice that, and stop dropping packets until it is back.
+//! It records the addresses from which the members connect, in the field `seen` of their records. Behind NAT, these differ from the
+//! advertised ones. The ClusterAccess does not apply to them, and a restricted host can report no other address as its own.
+//!
+//! It also notices when a member is missing. That member may have a new address, which the ClusterAccess would drop. So the kernel stops
+//! applying the ClusterAccess until the member is back.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -31,8 +34,8 @@ const MISSING_MIN: Duration = Duration::from_secs(3);
 /// Members in one transaction.
 const BATCH_MAX: usize = 256;
 
-/// The last connection of each member whose address is recorded, by its time. An older connection to another member may still be
-/// open, so each connection is recorded only once.
+/// For each member, the start of the connection whose address this task has recorded last. Each connection is recorded only once, because
+/// it may be older than a connection that the member has to another voter.
 type Recorded = BTreeMap<u64, Instant>;
 
 /// Runs until it is aborted.
@@ -53,10 +56,12 @@ pub(crate) async fn run(
             }
         }
         tokio::time::sleep(INTERVAL).await;
+
         let result = record_sources(&cluster, &mut recorded).await;
         if let Err(error) = &result {
             tracing::debug!("cannot record the addresses of members: {error}");
         }
+
         // During a trial the object is not stored, and the trial ends by itself.
         let is_missing = cluster.records.reader().has_any(&access)
             && (result.is_err() || misses_member(&cluster, &peers.borrow()));
@@ -73,7 +78,8 @@ pub(crate) async fn run(
     }
 }
 
-/// Whether a member may be trying to reach this one. A replica tries all members of the Raft group, so the leader is enough for it.
+/// Whether a member is missing, and so may be trying to reach this one from a new address. Only the leader looks for missing replicas. That
+/// is enough, because a replica tries all members of the Raft group.
 fn misses_member(cluster: &ClusterHandle, peers: &Peers) -> bool {
     let status = cluster.records.raft().status();
     let is_silent = |id: u64| {
@@ -83,9 +89,11 @@ fn misses_member(cluster: &ClusterHandle, peers: &Peers) -> bool {
     if !status.has_quorum() || (!status.is_replica && status.group().any(is_silent)) {
         return true;
     }
+
     if !status.is_leader() {
         return false;
     }
+
     lost_nodes::mark(cluster);
     let hosts = cluster.reports.hosts();
     let mut replicas = peers.members.iter().filter(|member| !status.is_in_group(member.id.0));
@@ -95,16 +103,19 @@ fn misses_member(cluster: &ClusterHandle, peers: &Peers) -> bool {
         || cluster.records.reader().has_any(&Key::from(records::ABSENT))
 }
 
+/// Writes the source address of each new connection into the record of its member.
 async fn record_sources(cluster: &ClusterHandle, recorded: &mut Recorded) -> Result<(), RecordStoreError> {
     let (store, status) = (&cluster.records, cluster.records.raft().status());
     if status.is_replica || !status.has_quorum() || !store.has_level(RESTRICTIONS)? {
         return Ok(());
     }
+
     let mut connections = cluster.transport.connections();
     connections.retain(|_, peer| peer.inbound || peer.follows);
     recorded.retain(|id, _| connections.contains_key(id));
     let sources = connections.into_iter().filter_map(|(id, peer)| Some((id, peer.source?)));
     let new: Vec<_> = sources.filter(|(id, (_, since))| recorded.get(id) != Some(since)).collect();
+
     for batch in new.chunks(BATCH_MAX) {
         let (mut compare, mut then, mut done) = (Vec::new(), Vec::new(), Vec::new());
         for (id, (source, since)) in batch {
@@ -129,12 +140,14 @@ async fn record_sources(cluster: &ClusterHandle, recorded: &mut Recorded) -> Res
     Ok(())
 }
 
-/// The seen addresses of a member after a connection from `address`. `limit` is for each IP version.
+/// The field `seen` of a member after a connection from `address`. It has at most `limit` addresses of each IP version, the newest first.
+/// An address that an unrestricted member advertises is not listed.
 fn with_source(member: &MemberRecord, address: IpAddr, limit: usize) -> Vec<IpAddr> {
     // The members of the group connect at the same time, so their order means nothing.
     if limit > 1 && member.seen.contains(&address) {
         return member.seen.clone();
     }
+
     let is_advertised = !member.restricted && member.socket_addresses().any(|own| own.ip() == address);
     let (same, other): (Vec<IpAddr>, Vec<IpAddr>) =
         member.seen.iter().partition(|seen| seen.is_ipv4() == address.is_ipv4());
@@ -142,6 +155,8 @@ fn with_source(member: &MemberRecord, address: IpAddr, limit: usize) -> Vec<IpAd
     new.into_iter().chain(same.into_iter().take(limit - 1)).chain(other).collect()
 }
 
+/// Adds the write that changes a member's record to `wanted`. For a restricted host, this also removes each reported address from which it
+/// does not connect any more, because another machine may have that address now.
 fn add_writes(
     cluster: &ClusterHandle,
     member: Versioned<MemberRecord>,
@@ -149,7 +164,6 @@ fn add_writes(
     compare: &mut Vec<Compare>,
     then: &mut Vec<Op>,
 ) -> Result<(), RecordStoreError> {
-    // Otherwise a restricted host could keep an address that another machine has now.
     let reported =
         cluster.records.get_local::<AddressRecord>(&reported_addresses::key(&member.value.name))?;
     if let Some(old) = reported.filter(|_| member.value.restricted) {
@@ -159,6 +173,7 @@ fn add_writes(
             then.push(record_store::put(old.key, &AddressRecord { interfaces, ..old.value })?);
         }
     }
+
     if *wanted != member.value {
         compare.push(member.unchanged());
         then.push(record_store::put(member.key, wanted)?);

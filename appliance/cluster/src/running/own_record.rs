@@ -63,7 +63,9 @@ pub(crate) async fn run(
         if let Some(hosts) = addresses.update_from_route() {
             cluster.keyring.set_addresses(&hosts, addresses.server());
         }
+
         if let Some(other) = written.take().and_then(|written: Vec<String>| overwritten(&cluster, &written)) {
+            // Another process has overwritten the record since this one wrote it.
             cluster.transport.suspect_copy();
             // The first time, the record may be from a copy that has been switched off since.
             if !overwritten_pause.is_zero() {
@@ -72,12 +74,14 @@ pub(crate) async fn run(
             tokio::time::sleep(overwritten_pause).await;
             overwritten_pause = (overwritten_pause * 2).clamp(RETRY_PAUSE, OVERWRITTEN_PAUSE_MAX);
         }
+
         let looked_up = open.borrow().outbound.clone();
         addresses.resolve_names(&looked_up);
         addresses.check_public();
         if keys.has_changed().unwrap_or_default() {
             summary = keys.borrow_and_update().summary();
         }
+
         let pause = match update(&cluster, &addresses, summary.clone()).await {
             Ok(()) => {
                 written = Some(addresses.peer().borrow().clone());
@@ -97,7 +101,7 @@ pub(crate) async fn run(
     }
 }
 
-/// The record, if it names another host than the one with these peer addresses.
+/// Returns the record of this member if another machine has written it: its addresses are not `peer`, or its hardware is not this host's.
 fn overwritten(cluster: &ClusterHandle, peer: &[String]) -> Option<MemberRecord> {
     let record = cluster.records.get_local::<MemberRecord>(&records::member_key(cluster.member)).ok()??.value;
     (record.peer != *peer || record.hardware != cluster.hardware).then_some(record)
@@ -137,6 +141,7 @@ async fn update(
     if record == old.value {
         return Ok(());
     }
+
     let put = record_store::put(key, &record)?;
     write(cluster, vec![old.unchanged()], vec![put]).await?;
     if record.peer != old.value.peer && !cluster.records.raft().status().is_replica {
@@ -148,7 +153,7 @@ async fn update(
     Ok(())
 }
 
-/// Without `keys` the record keeps what it says about the certificate.
+/// The record with the current facts about this node. Without `keys`, it keeps what it says about the certificate.
 fn describe(
     mut record: MemberRecord,
     cluster: &ClusterHandle,
@@ -161,6 +166,7 @@ fn describe(
         record.issuer = keys.issuer;
         record.certificate_expires = Some(records::whole_seconds(keys.expires));
     }
+
     let disk = DiskSpace::of(&cluster.data_dir, cluster.records.reader());
     let mut unused_ports = BTreeSet::from([addresses.api_port, addresses.peer_port]);
     unused_ports.retain(|port| !cluster.restricted && !cluster.always_open.borrow().inbound.contains(port));
@@ -198,11 +204,13 @@ async fn create(
     if cluster.records.get_local::<RemovedRecord>(&removed)?.is_some() {
         return Ok(());
     }
+
     let name_key = records::name_key(&cluster.node_name);
     let owner = cluster.records.get_local::<MemberId>(&name_key)?;
     if let Some(owner) = owner.filter(|owner| owner.value != cluster.member) {
         return Err(UpdateError::NameTaken(owner.value));
     }
+
     let record = MemberRecord::new(cluster.member, cluster.node_name.as_str(), OffsetDateTime::now_utc());
     let compare = vec![Compare::Absent { key: key.clone() }, Compare::Absent { key: removed }];
     let then = vec![

@@ -25,16 +25,17 @@ use crate::records::feature_level::RESTRICTIONS;
 use crate::records::record_store::{self, RecordStoreError, Versioned};
 use crate::records::{self, CaPhase, CaRecord, MemberRecord, author};
 
-/// Short, because an operator can correct the clock at any time.
+/// The usual time between two checks. It is short, because an operator can correct the clock at any time.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The interval of an idle replica, because parsing the certificates is slow. It is measured by the wall clock, so a correction ends it.
+/// The time between two checks on an idle replica, because parsing the certificates is slow. It is measured by the wall clock, so a
+/// correction of that clock ends the wait.
 const REPLICA_INTERVAL: Duration = Duration::from_secs(60);
 
-/// During a rotation, which waits for every member, and until this node has received the records.
+/// The time between two checks during a rotation, which waits for every member, and until this node has received the records.
 const SHORT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The alarm is early, because only an operator can replace the CA.
+/// The alarm about an expiring CA begins this early, because only an operator can replace the CA.
 const AUTHORITY_EXPIRES_SOON: time::Duration = time::Duration::days(365);
 
 /// The names of the alarms.
@@ -51,6 +52,7 @@ pub(crate) async fn run(cluster: ClusterHandle) {
     loop {
         let (checked, interval) = (OffsetDateTime::now_utc(), check(&cluster).await);
         let was_replica = roles.borrow_and_update().is_replica;
+
         let is_idle = was_replica
             && interval == CHECK_INTERVAL
             && cluster.alarms.messages().is_empty()
@@ -62,10 +64,12 @@ pub(crate) async fn run(cluster: ClusterHandle) {
             }
             cluster.transport.pause_if_rejected().await;
         };
+
         tokio::select! {
             () = due => {}
             () = record.changed() => {}
-            // It has the rights of this node.
+
+            // The member's record says which rights its certificates must have.
             () = own.changed() => {}
             // A node that enters the Raft group needs the seal key.
             true = async { roles.wait_for(|roles| roles.is_replica != was_replica).await.is_ok() } => {}
@@ -73,7 +77,7 @@ pub(crate) async fn run(cluster: ClusterHandle) {
     }
 }
 
-/// Returns the time until the next check.
+/// Checks the seal key, the certificates and the CA once. Returns the time until the next check.
 async fn check(cluster: &ClusterHandle) -> Duration {
     let now = OffsetDateTime::now_utc();
     let own_key = records::member_key(cluster.member);
@@ -88,16 +92,19 @@ async fn check(cluster: &ClusterHandle) -> Duration {
             return CHECK_INTERVAL;
         }
     };
+
     let addresses = MemberAddresses::from(&own.value);
     cluster.keyring.set_rights(Rights::from(&own.value));
     check_seal(cluster, &addresses, &record.value).await;
     check_keys(cluster, &addresses, &record, now).await;
-    // The listeners depend on the certificate.
+
+    // A restricted host listens on no port, so the node restarts when its certificate changes that.
     match cluster.keyring.keys().borrow().rights().is_restricted {
         is_restricted if is_restricted == cluster.restricted => {}
         true => cluster.restart.request("this host is restricted now".to_owned()),
         false => cluster.restart.request("this host is not restricted any more".to_owned()),
     }
+
     check_authority(cluster, &record.value, now);
     if cluster.records.raft().status().is_leader() {
         if let Err(error) = extend_authority(cluster, &record, now).await {
@@ -115,7 +122,8 @@ async fn check(cluster: &ClusterHandle) -> Duration {
     if record.value.phase == CaPhase::Stable { CHECK_INTERVAL } else { SHORT_INTERVAL }
 }
 
-/// A node has the seal keys of all CAs as long as it is in the Raft group, and no other key.
+/// Fetches or deletes the seal keys, which decrypt the CAs in the store. A node must have those of all CAs while it is in the Raft group,
+/// and none as a replica.
 async fn check_seal(cluster: &ClusterHandle, addresses: &MemberAddresses, record: &CaRecord) {
     let is_replica = || cluster.records.raft().status().is_replica;
     let (seal, was_replica) = (cluster.keyring.seal(), is_replica());
@@ -125,12 +133,14 @@ async fn check_seal(cluster: &ClusterHandle, addresses: &MemberAddresses, record
         remove_old_seals(cluster, record);
         return cluster.alarms.clear(ALARM_SEAL);
     }
+
     // A node that has just joined may not know its role yet.
     if (was_replica || seal.is_none())
         && (cluster.records.catch_up().await.is_err() || is_replica() != was_replica)
     {
         return;
     }
+
     let changed = if was_replica {
         let deleted = cluster.keyring.change_seal(|_| None).map(|_| "deleted");
         deleted.map_err(|error| format!("this replica cannot delete pki/seal.key: {error}"))
@@ -174,6 +184,7 @@ async fn fetch_keys(
     installed.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
 }
 
+/// Renews the certificates if that is due. A node without the key of the CA asks a member of the Raft group.
 async fn check_keys(
     cluster: &ClusterHandle,
     addresses: &MemberAddresses,
@@ -199,6 +210,7 @@ async fn check_keys(
         Ok(Err(error)) => error.to_string(),
         Err(error) => error.to_string(),
     };
+
     let summary = cluster.keyring.keys().borrow().summary();
     let text = match summary {
         Some(keys) => format!(
@@ -210,6 +222,7 @@ async fn check_keys(
     cluster.alarms.raise(ALARM_KEYS, text);
 }
 
+/// Raises the alarm if the CA expires soon, or if a stolen host may have the key of a trusted CA.
 fn check_authority(cluster: &ClusterHandle, record: &CaRecord, now: OffsetDateTime) {
     let expires = Certificate::from_pem(&record.current.certificate).map(|read| read.not_after);
     match expires {

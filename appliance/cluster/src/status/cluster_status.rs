@@ -27,7 +27,7 @@ pub fn reachable_within(tick: Duration) -> Duration {
 /// Alarms of other nodes that are listed.
 const ALARMS_MAX: usize = 20;
 
-/// The response for nodes.
+/// The short form of the status, which another node gets when it asks whether this cluster has a quorum.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct QuorumStatus {
     pub cluster: String,
@@ -284,6 +284,7 @@ impl StatusInputs<'_> {
     fn member(&self, id: MemberId, record: Option<&MemberRecord>) -> MemberStatus {
         let host = self.hosts.get(&id);
         let (since_contact, report) = self.last_report(id);
+
         // Only the leader, or a member of the Raft group, knows whether another node is connected.
         let is_connected = host.is_some_and(|host| host.connected);
         let since_contact = match host {
@@ -292,6 +293,7 @@ impl StatusInputs<'_> {
             }
             _ => since_contact,
         };
+
         let newest = self.raft.commit.max(self.raft.applied);
         let addresses = |of: fn(&MemberRecord) -> Vec<String>| record.map(of).unwrap_or_default();
         let reachable = is_connected || since_contact.is_some_and(|time| time <= reachable_within(self.tick));
@@ -299,6 +301,7 @@ impl StatusInputs<'_> {
         if let Some(state) = &mut host_state {
             state.policy_may_be_old |= !reachable || !self.raft.has_quorum();
         }
+
         MemberStatus {
             id: id.to_string(),
             name: record.map(|record| record.name.clone()).unwrap_or_default(),

@@ -1,4 +1,8 @@
-//! The alarms after the cluster has lost changes: a host either keeps its last rules, or follows the cluster and lacks some of them.
+//! Builds the alarms after the cluster has lost changes that its hosts had enforced, for example through the restore of an old snapshot.
+//!
+//! Each host reacts in one of two ways. A *held* host keeps its last rules, because those of the cluster would open something or narrow
+//! SSH, and reports `lost_changes`. Another host follows the cluster, and reports as `lost_rules` what its earlier rules allowed. `cluster
+//! resume` gives the lost changes up, and ends both alarms.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +39,8 @@ pub fn alarms(members: &[MemberRecord], hosts: &BTreeMap<MemberId, HostStatus>) 
     of_held.into_iter().chain(of_losses.take(LOSSES_MAX)).collect()
 }
 
-/// The rules that a host has lost, unless an operator has given them up. The report of a held host is about a later accident.
+/// The rules that a host has lost, unless an operator has given them up. `None` also for a held host, whose alarm is about a later
+/// accident.
 pub fn unaccepted_loss<'a>(member: &MemberRecord, host: &'a HostStatus) -> Option<&'a LostRules> {
     let lost = host.lost_rules.as_deref()?;
 

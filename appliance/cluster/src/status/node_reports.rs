@@ -49,7 +49,7 @@ const CLEANUP_INTERVAL: Duration = Duration::from_secs(10);
 const HISTORY: HistoryBounds =
     HistoryBounds { age: Duration::from_secs(300), revisions: 1_000, revisions_max: 10_000 };
 
-/// The same in bytes, because the store is usually in memory. A report with 10,000 policies has 170 kB.
+/// Upper limit for the size of that history, because the store is usually in memory. A report with 10,000 policies has 170 kB.
 const HISTORY_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// The first revision is the time in milliseconds, multiplied by this. So the revisions of two leaders differ, and a client that
@@ -116,7 +116,7 @@ struct LatestReport {
     lost_rules: Option<Box<LostRules>>,
     contested_members: Vec<String>,
     refused: Vec<String>,
-    /// A [`NodeReportStatus`].
+    /// The whole report: a [`NodeReportStatus`] as JSON.
     status: Vec<u8>,
     received: Instant,
     /// When its connection ended.
@@ -143,8 +143,8 @@ impl LatestReport {
 #[derive(Default)]
 struct ReceivedReports {
     latest: BTreeMap<MemberId, LatestReport>,
-    /// The same as objects. The store is opened when a client reads them for the first time. Until then a report costs almost
-    /// nothing.
+    /// The store with the same reports as `NodeReport` objects. It is opened when a client reads them for the first time. Until then a
+    /// report costs almost nothing.
     objects: Option<Store>,
     /// Nodes that have a report but no object, because this member has not applied their record yet.
     without_record: BTreeSet<MemberId>,
@@ -176,7 +176,7 @@ pub struct NodeReports {
     own_id: MemberId,
     /// The report of this node.
     own: watch::Sender<Vec<u8>>,
-    /// The same for the transport, which sends it to the leader. Empty while older members would not understand it.
+    /// The copy of that report which the transport sends to the leader. Empty while older members would not understand it.
     sent: watch::Sender<Vec<u8>>,
     received: Arc<Mutex<ReceivedReports>>,
     contested: Arc<Mutex<BTreeSet<MemberId>>>,
@@ -342,6 +342,7 @@ impl NodeReports {
         }
     }
 
+    /// Stores a batch of reports. An entry without a report says that the connection of its node has ended.
     fn receive(&self, batch: Vec<ReceivedReport>, records: &Reader) -> Result<(), ReportsError> {
         let mut received = lock(&self.received);
         let latest = &mut received.latest;
@@ -409,6 +410,7 @@ impl NodeReports {
         received.write_objects(nodes, records)
     }
 
+    /// Deletes the reports and the objects of the nodes that are no members any more.
     fn delete_removed(&self, records: &Reader) -> Result<(), ReportsError> {
         let ReceivedReports { latest, objects, .. } = &mut *lock(&self.received);
         for id in latest.keys().copied().collect::<Vec<MemberId>>() {
@@ -416,6 +418,7 @@ impl NodeReports {
                 latest.remove(&id);
             }
         }
+
         let Some(store) = objects else { return Ok(()) };
         let (_, reports) =
             store.reader().list(&Key::from(ResourceKey::global(Kind::NodeReport, "").path()))?;
@@ -491,7 +494,7 @@ fn open(directory: &Path) -> Result<Store, ReportsError> {
     Ok(store)
 }
 
-/// The same for all reports of a member.
+/// The metadata of a member's `NodeReport`, which is the same for all of its reports.
 fn metadata(member: &MemberRecord) -> ObjectMeta {
     ObjectMeta {
         uid: Some(uuid::Uuid::from_u64_pair(member.id.0, 0).to_string()),

@@ -5,6 +5,7 @@ use appliance_resources::name_list::{NAMED_MAX, first_names};
 
 use crate::records::MemberRecord;
 
+/// The notes that apply, each with its remedy. `absent` are the hosts that have not returned after a recovery.
 pub(crate) fn all(
     members: &[MemberRecord],
     absent: &[MemberRecord],
@@ -13,6 +14,7 @@ pub(crate) fn all(
 ) -> Vec<Message> {
     let trusted = || members.iter().filter(|member| !member.restricted);
     let mut notes = Vec::new();
+
     if members.len() > 1
         && let Some(names) = names(trusted().map(|member| &member.name))
     {
@@ -20,6 +22,7 @@ pub(crate) fn all(
         let note = format!("{risk}: {names}. For a host that is not physically safe: ");
         notes.push(Message::from(note).ctl("member restrict NAME"));
     }
+
     if let Some(names) = names(absent.iter().map(|host| &host.name)) {
         notes.push(
             Message::from("Not returned since the ")
@@ -32,6 +35,7 @@ pub(crate) fn all(
                 ),
         );
     }
+
     if has_cluster_access && (is_member_missing || !absent.is_empty()) {
         let note = "A missing member may have a new address, so the kernel lets every address connect to the cluster's ports on some \
                     hosts. The API still applies the ClusterAccess.";
@@ -39,6 +43,7 @@ pub(crate) fn all(
                           missing host has a new address. The API still accepts only members and the networks of `cluster-access`.";
         notes.push(Message::default().either(note, for_people));
     }
+
     let public = trusted().filter(|member| member.public && !has_cluster_access);
     if let Some(names) = names(public.map(|member| &member.name)) {
         let risk = "The whole internet can connect to the cluster's ports on hosts with a public address";
