@@ -72,6 +72,7 @@ impl Args {
             Some(word) if word == CTL => "appliance ctl",
             _ => "appliance",
         };
+
         let mut line = as_ctl(line);
         let is_ctl = line.get(1).is_some_and(|word| word == CTL);
         if is_ctl {
@@ -107,6 +108,7 @@ fn as_ctl(mut line: Vec<OsString>) -> Vec<OsString> {
     line
 }
 
+/// Whether these arguments are a command of `ctl` that was typed without that word, such as `appliance allow 443/tcp`.
 fn needs_ctl(arguments: &[&str]) -> bool {
     match arguments {
         [] | ["help"] | ["version"] | ["version", "-h" | "--help"] => false,

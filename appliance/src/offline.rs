@@ -1,4 +1,7 @@
-//! The subcommands of `appliance ctl` that work on files or on the kernel, without a running node.
+//! The subcommands of `appliance ctl` that work on files or on the kernel, without a running node: a join, a restore or a reseed of a
+//! stopped node, their plans, and the check of the kernel.
+//!
+//! The crate of `ctl` is below the crates that do this work, so it cannot call them. `main` passes it [`FUNCTIONS`] instead.
 
 use std::error::Error;
 use std::path::Path;
@@ -74,7 +77,7 @@ fn plan(change: StoppedChange, logins: Logins) -> Result<AdminPlan, Box<dyn Erro
     Ok(next.plan(host, &|| true)?)
 }
 
-/// `None` if the restore will refuse the file or the name.
+/// The policy that this host would get from a snapshot. `None` if the restore will refuse the file or the name.
 fn store_of_snapshot(options: &restore::Options) -> Option<NewStore> {
     let is_of_host =
         |key: &Key| [MEMBERS, NETWORKS].iter().any(|prefix| key.starts_with(&Key::from(*prefix)));
@@ -133,6 +136,7 @@ fn join(data_dir: Option<String>, request: &Switch) -> Result<String, Box<dyn Er
         )
         .into());
     }
+
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let identity = runtime.block_on(join_settings(&config).join(data_dir.path(), request))?;
     switch::finish(&data_dir)?;

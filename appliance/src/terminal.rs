@@ -30,7 +30,7 @@ pub(crate) fn ask(question: &str) -> Option<String> {
     })
 }
 
-/// The terminal may be closed, which is no reason to stop halfway.
+/// Prints a line. Errors are ignored, because a closed terminal is no reason to stop a command halfway.
 pub(crate) fn print(line: impl Into<Message>) {
     let line = line.into();
     let line = if stdout().is_terminal() { line.for_people() } else { line.to_string() };

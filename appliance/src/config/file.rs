@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use appliance_resources::text::{self, lookalike};
 use appliance_resources::yaml::{self, Node, Tree, YamlError};
-use serde_json::Value;
 
 /// A setting in the file.
 #[derive(Debug)]
@@ -14,7 +13,7 @@ pub(super) struct Entry {
     pub(super) line: usize,
 }
 
-/// What the value of a setting is.
+/// How the text of a value is read, where YAML would give it another meaning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ValueType {
     /// A name, which can also be the word `null`.
@@ -24,7 +23,7 @@ pub(super) enum ValueType {
     Other,
 }
 
-/// Reads the settings. `type_of` refuses unknown keys.
+/// Reads the settings in a file, by key. `type_of` returns the type of a key's value, and an error for an unknown key.
 pub(super) fn read(
     bytes: &[u8],
     type_of: impl Fn(&str) -> Result<ValueType, String>,
@@ -40,6 +39,7 @@ pub(super) fn read(
             });
         }
     };
+
     let entry = |(key, node): (String, Node)| {
         let line = node.line;
         let text = type_of(&key)
@@ -60,6 +60,7 @@ fn text_of(node: &Node, value_type: ValueType) -> Result<String, String> {
     }
 }
 
+/// The text of a single value, as its flag would have it.
 fn scalar(node: &Node, value_type: ValueType) -> Result<String, String> {
     match (&node.tree, value_type) {
         (Tree::Plain(text), _) if !node.is_null() || (value_type == ValueType::Name && text != "~") => {
@@ -75,57 +76,5 @@ fn scalar(node: &Node, value_type: ValueType) -> Result<String, String> {
         (Tree::String(text), _) => Ok(text.clone()),
         (Tree::Bool(_) | Tree::Number(_), _) => Ok(node.to_value().to_string()),
         _ => Err("must be a text, a number, true or false, or a list of these".to_owned()),
-    }
-}
-
-/// The name that earlier versions have made of this text, if it differs: they read `007` as the number 7.0, and `no` as false. A
-/// data directory can belong to a node with such a name.
-pub(crate) fn misread_name(typed: &str) -> Option<String> {
-    let lower = typed.to_ascii_lowercase();
-    let (prefix, digits) = lower.split_at_checked(2).unwrap_or_default();
-    let integer = |digits: &str, radix| {
-        let is_plain = digits.split('_').all(|part| !part.is_empty() && !part.starts_with('+'));
-        u64::from_str_radix(&digits.replace('_', ""), radix).ok().filter(|_| is_plain).map(Value::from)
-    };
-    let value = match (lower.as_str(), prefix) {
-        ("y" | "yes" | "on" | "true", _) => Some(true.into()),
-        ("n" | "no" | "off" | "false", _) => Some(false.into()),
-        (_, "0x") => integer(digits, 16),
-        (_, "0o") => integer(digits, 8),
-        (_, "0b") => integer(digits, 2),
-        _ => integer(&lower, 10).filter(|_| !lower.starts_with('0') || lower == "0"),
-    };
-    let float = || lower.parse::<f64>().ok().filter(|number| number.is_finite()).map(Value::from);
-    value.or_else(float).map(|value| value.to_string()).filter(|misread| misread != typed)
-}
-
-#[test]
-fn names_are_misread_as_by_the_reader_of_earlier_versions() {
-    let mut texts = vec![String::new()];
-    for _ in 0..4 {
-        texts.extend(
-            texts
-                .clone()
-                .iter()
-                .flat_map(|text| "018xXobeE._-".chars().map(move |next| format!("{text}{next}"))),
-        );
-        texts.sort();
-        texts.dedup();
-    }
-    texts.extend(
-        "y N No oFF TRUE yes inf nan null 1e400 1e21 18446744073709551616 10.0.0.1"
-            .split(' ')
-            .map(str::to_owned),
-    );
-    // No node name begins with another character.
-    for typed in texts.iter().filter(|text| text.starts_with(|first: char| first.is_ascii_alphanumeric())) {
-        let old = serde_saphyr::from_str::<Value>(typed)
-            .ok()
-            .filter(|value| value.is_boolean() || value.is_number());
-        assert_eq!(
-            misread_name(typed),
-            old.map(|value| value.to_string()).filter(|old| old != typed),
-            "{typed}"
-        );
     }
 }

@@ -6,6 +6,7 @@
 mod file;
 pub(crate) mod flags;
 pub(crate) mod layers;
+pub(crate) mod released;
 pub(crate) mod setting;
 pub(crate) mod sources;
 pub(crate) mod table;
@@ -21,7 +22,6 @@ use appliance_cluster::running::member::RaftSettings;
 
 use self::table::TRAFFIC_MB_MAX;
 
-pub(crate) use self::file::misread_name;
 use self::layers::Layers;
 use self::setting::{Source, Values};
 pub(crate) use self::table::Config;
@@ -30,14 +30,19 @@ use self::table::SETTINGS;
 /// Chooses, parses and validates all settings.
 pub(crate) fn resolve(layers: &Layers) -> Result<Config, String> {
     let values = Values(layers::merge(layers)?);
-    // An invalid name in a file, such as `NO`, can belong to a node that an earlier version has started. The first start refuses it.
+
+    // Validate the node name. A name in a file that an older release has misread, such as `NO`, passes here, because it can belong to an
+    // existing node. A first start refuses it later.
     let is_in_file = matches!(values.0["node-name"].source, Source::File(_));
-    values.optional("node-name", |name| match misread_name(name).filter(|_| is_in_file) {
+    values.optional("node-name", |name| match released::misread_name(name).filter(|_| is_in_file) {
         Some(stored) => Ok(stored),
         None => parse_node_name(name),
     })?;
+
     let mut config = Config::parse(values, layers::unknown_variables(&layers.environment))?;
     config.file = layers.file.as_ref().map(|(path, _)| path.clone());
+
+    // The texts stay for the log, which must not show secrets.
     for setting in SETTINGS.iter().filter(|setting| setting.secret) {
         if let Some(text) = config.values.0.get_mut(setting.name).and_then(|given| given.value.as_mut()) {
             "(secret)".clone_into(text);
@@ -70,11 +75,12 @@ impl Config {
     }
 
     pub(crate) fn enforcer(&self) -> EnforcerSettings<'_> {
-        let share = || {
+        // One percent of the host's memory, in megabytes.
+        let default_megabytes = || {
             usize::try_from(host::memory_bytes() / 100_000_000).unwrap_or(usize::MAX).clamp(2, TRAFFIC_MB_MAX)
         };
         let traffic = traffic::Settings {
-            bytes: self.traffic_memory.unwrap_or_else(share) * 1_000_000,
+            bytes: self.traffic_memory.unwrap_or_else(default_megabytes) * 1_000_000,
             log_rate: self.log_drops,
             foreign_drops: !self.no_watch_other_tables,
         };

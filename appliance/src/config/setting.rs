@@ -1,4 +1,5 @@
-//! What defines a setting, and its value as text.
+//! The types behind the table of settings: the definition of a [`Setting`], and its value as text together with the [`Source`] of that
+//! text. An error about a value names its source, so that the operator knows where to correct it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,10 +27,12 @@ pub(crate) struct Setting {
 pub(super) const SWITCH: Setting =
     Setting { name: "", placeholder: None, default: Some("false"), help: "", secret: false, hidden: false };
 
+/// The form of a setting with a value and a default. The table adds its name and its help text.
 pub(super) const fn value(placeholder: &'static str, default: &'static str) -> Setting {
     Setting { placeholder: Some(placeholder), default: Some(default), ..SWITCH }
 }
 
+/// The form of a setting with a value, but without a default.
 pub(super) const fn unset(placeholder: &'static str) -> Setting {
     Setting { default: None, ..value(placeholder, "") }
 }
@@ -71,6 +74,7 @@ pub(crate) struct SourcedValue {
 pub(crate) struct Values(pub(crate) BTreeMap<&'static str, SourcedValue>);
 
 impl Values {
+    /// Parses the value of a setting. `None` if it is not set.
     pub(super) fn optional<T>(
         &self,
         name: &str,
@@ -87,7 +91,7 @@ impl Values {
         })
     }
 
-    /// For settings with a default.
+    /// Parses the value of a setting that has a default.
     pub(super) fn required<T>(
         &self,
         name: &str,

@@ -13,6 +13,8 @@ use super::setting::{SWITCH, Setting, Values, unset, value};
 use super::values::*;
 
 /// Defines [`SETTINGS`] and [`Config`] from rows of the form `"name", form => field: Type = required(parser);`.
+///
+/// `form` is a [`Setting`] without a name, such as `value("DIR", DATA_DIR)` or `SWITCH`. A setting without a default has `optional`.
 macro_rules! settings {
     ($($(#[doc = $help:literal])+ $name:literal, $form:expr => $field:ident: $type:ty = $read:ident($parser:expr);)+) => {
         pub(crate) const SETTINGS: &[Setting] =

@@ -1,8 +1,8 @@
 //! Makes glibc return free memory to the system.
 //!
 //! By default, glibc raises its threshold for `mmap` to the largest buffer that was freed. sled's buffers of 512 KiB and the copies of
-//! large objects then come from the heap, where small values between them keep their pages in use. With rewrites of an object of
-//! 1 MB, the heap of the store grew to three times its size with a fixed threshold.
+//! large objects then come from the heap, where small values between them keep their pages in use. With rewrites of an object of 1 MB, that
+//! makes the heap three times as large as with a fixed threshold.
 
 use std::ffi::c_int;
 use std::time::Duration;
@@ -18,8 +18,9 @@ const MAPPED_BYTES: c_int = 256 * 1024;
 /// The heap shrinks if so much is free at its end.
 const TRIMMED_BYTES: c_int = 1024 * 1024;
 
-/// How often the node looks whether it has grown, and by how much at least. A search of the heap takes some milliseconds.
+/// How often the node checks whether its heap has grown.
 const TRIM_INTERVAL: Duration = Duration::from_secs(5);
+/// Less growth is not worth a trim, which searches the heap for some milliseconds.
 const GROWTH_KILOBYTES: u64 = 4 * 1024;
 
 // SAFETY: these are glibc's signatures. The functions take no pointer, lock the allocator, and ignore invalid values.
@@ -40,17 +41,18 @@ pub(crate) fn configure() {
 
 /// Returns the free pages inside of the heap after each growth, such as by a listing of 10,000 rules. Runs until it is aborted.
 pub(super) async fn trim_after_growth() {
-    let (mut trimmed, mut was_growing) = (0, false);
+    let (mut size_after_trim, mut was_growing) = (0, false);
     loop {
         tokio::time::sleep(TRIM_INTERVAL).await;
         let heap = heap_kilobytes();
         // The heap can also shrink by itself.
-        trimmed = heap.min(trimmed);
-        let is_growing = heap > trimmed + GROWTH_KILOBYTES;
-        // The work that caused the growth may have ended only since the last time.
+        size_after_trim = heap.min(size_after_trim);
+        let is_growing = heap > size_after_trim + GROWTH_KILOBYTES;
+
+        // Trim once more after the growth has stopped, because the work that caused it may have freed its memory only since the last trim.
         if is_growing || was_growing {
             let _ = tokio::task::spawn_blocking(|| malloc_trim(0)).await;
-            trimmed = heap_kilobytes();
+            size_after_trim = heap_kilobytes();
         }
         was_growing = is_growing;
     }

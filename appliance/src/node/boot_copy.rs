@@ -1,7 +1,7 @@
 //! Copies the saved ruleset to where the boot unit finds it, if the data directory is on a file system of its own.
 //!
-//! The boot unit runs before the network, and cannot wait for a volume that needs the network. The node's unit provides the folder
-//! as its second `StateDirectory`.
+//! The boot unit, `appliance-firewall.service`, loads the last ruleset before the network starts. It cannot wait for a volume that needs
+//! the network, so it then reads this copy. The node's unit provides the folder for the copy as its second `StateDirectory`.
 
 use std::fs::{self, File};
 use std::io::{self, Seek};
@@ -22,6 +22,7 @@ pub(super) async fn run(data_dir: PathBuf, boot_folders: BootFolders) {
     else {
         return std::future::pending().await;
     };
+
     let saved = data_dir.join(DATAPLANE).join(RULESET_FILE);
     let device = |path: &Path| fs::metadata(path).map(|metadata| metadata.dev()).ok();
     let needs_copy = device(&data_dir) != device(&folder);
@@ -32,6 +33,7 @@ pub(super) async fn run(data_dir: PathBuf, boot_folders: BootFolders) {
     if !needs_copy {
         return std::future::pending().await;
     }
+
     let mut copier = Copier { saved, folder, copied: None, boot_folders };
     loop {
         let update = tokio::task::spawn_blocking(move || {
@@ -47,38 +49,43 @@ pub(super) async fn run(data_dir: PathBuf, boot_folders: BootFolders) {
 struct Copier {
     saved: PathBuf,
     folder: PathBuf,
-    /// The saved ruleset, at the position up to which it is copied. While it is open, no other file gets its inode.
+    /// The file that was copied last, open at the position up to which it is copied. While it is open, no other file gets its inode, so the
+    /// inode shows whether the saved ruleset was replaced.
     copied: Option<File>,
     boot_folders: BootFolders,
 }
 
 impl Copier {
+    /// Brings the copy up to date, and reports whether that has worked.
     fn update(&mut self) {
-        // Only a new copy proves that an error is over.
+        // After an error, copy the whole file again, because only that proves that the error is over.
         if self.boot_folders.has_error(&self.folder) {
             self.copied = None;
         }
         let is_new_copy = self.copied.is_none();
 
-        // A call that has found nothing to copy must not end an error that a probe has predicted meanwhile.
+        // Report success only for a whole copy. A call that found nothing to copy must not clear an error that a check of the folder has
+        // reported meanwhile.
         let error = self.copy_changes().err();
         if is_new_copy || error.is_some() {
             self.boot_folders.set_error(&self.folder, error.as_ref());
         }
     }
 
-    /// A ban is appended to the saved ruleset. Any other change replaces the file.
+    /// Copies what has changed. The node appends bans to the saved ruleset, and replaces the file for any other change. The copy does the
+    /// same.
     fn copy_changes(&mut self) -> io::Result<()> {
         let mut saved = match File::open(&self.saved) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             saved => saved?,
         };
-        let now = saved.metadata()?;
+        let metadata = saved.metadata()?;
         let path = self.folder.join(RULESET_FILE);
+
         if let Some(mut copied) = self.copied.take()
-            && copied.metadata()?.ino() == now.ino()
+            && copied.metadata()?.ino() == metadata.ino()
         {
-            if copied.stream_position()? < now.len() {
+            if copied.stream_position()? < metadata.len() {
                 let mut copy = File::options().append(true).open(&path)?;
                 io::copy(&mut copied, &mut copy)?;
                 copy.sync_all()?;
@@ -86,6 +93,7 @@ impl Copier {
             self.copied = Some(copied);
             return Ok(());
         }
+
         let temporary = self.folder.join(NEW_FILE);
         let mut new = File::create(&temporary)?;
         io::copy(&mut saved, &mut new)?;
@@ -96,7 +104,7 @@ impl Copier {
     }
 }
 
-/// A reboot can follow a change at once.
+/// Copies once more when the node stops, because a reboot can follow a change at once.
 impl Drop for Copier {
     fn drop(&mut self) {
         self.update();

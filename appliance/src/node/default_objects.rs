@@ -9,14 +9,14 @@ use appliance_cluster::address::Host;
 use appliance_cluster::records::author;
 use appliance_cluster::retry::Retry;
 use appliance_registry::error::ApiError;
-use appliance_registry::options::WriteOptions;
-use appliance_registry::registry::{Current, Registry};
-use appliance_registry::write::{Write, admission};
+use appliance_registry::registry::Registry;
+use appliance_registry::write::Write;
 use appliance_resources::{
-    Action, AnyResource, ClusterInformation, ClusterInformationSpec, FelixConfiguration, Kind, Node,
-    NodeAddress, NodeSpec, ObjectMeta, Profile, ProfileSpec, Reason, ResourceKey, Rule, Tier, TierAction,
-    TierSpec,
+    Action, AnyResource, ClusterInformation, ClusterInformationSpec, FelixConfiguration, Node, NodeAddress,
+    NodeSpec, ObjectMeta, Profile, ProfileSpec, Reason, Rule, Tier, TierAction, TierSpec,
 };
+
+use super::released;
 
 /// The reason that is stored with each revision.
 const REASON: &str = "objects of a new cluster";
@@ -25,10 +25,7 @@ const REASON: &str = "objects of a new cluster";
 /// `calicoVersion` is not their own version, so it stays empty.
 const CLUSTER_TYPE: &str = "appliance,kdd";
 
-/// The type that older versions stored, together with their own version as `calicoVersion`.
-const OLD_CLUSTER_TYPE: &str = "appliance";
-
-/// While there is no leader, or the queue is full.
+/// How long a write is repeated while there is no leader, or the queue is full.
 const RETRY: Retry = Retry { timeout: Duration::from_secs(60), pause: Duration::from_millis(100) };
 
 /// Returns the default objects: Calico's tiers, the profile that allows everything, the settings, the cluster's id,
@@ -89,29 +86,11 @@ pub(crate) async fn create_all(
             tracing::info!("created the default object {key}");
         }
     }
-    let corrected = RETRY.run(is_temporary, || correct_cluster_information(registry, node_name)).await;
-    corrected.map_err(|error| format!("cannot correct the ClusterInformation: {error}"))
-}
 
-/// Replaces the values of older versions. Writes nothing if there are none.
-async fn correct_cluster_information(registry: &Registry, node_name: &str) -> Result<(), ApiError> {
-    let key = ResourceKey::global(Kind::ClusterInformation, "default");
-    let plan = |current: &Current| {
-        let mut resource = current.resource.clone();
-        if let AnyResource::ClusterInformation(information) = &mut resource
-            && information.spec.cluster_type == OLD_CLUSTER_TYPE
-        {
-            information.spec.cluster_type = CLUSTER_TYPE.to_owned();
-            information.spec.calico_version.clear();
-        }
-        admission::update(resource, &current.resource)
-    };
-    let options = WriteOptions { manager: "appliance".to_owned(), ..WriteOptions::default() };
-    match Write::by_node(registry, author::node(node_name, REASON)).update(&key, &options, plan).await {
-        // A client has deleted it since.
-        Err(error) if error.is_not_found() => Ok(()),
-        written => written.map(drop),
-    }
+    let correct =
+        || released::correct_cluster_information(registry, author::node(node_name, REASON), CLUSTER_TYPE);
+    let corrected = RETRY.run(is_temporary, correct).await;
+    corrected.map_err(|error| format!("cannot correct the ClusterInformation: {error}"))
 }
 
 async fn create_missing(

@@ -1,4 +1,7 @@
 //! What a node still does if it cannot start, for example on a full disk. systemd repeats the start, but that may fail for days.
+//!
+//! The node leaves the reason in a file for `status`. On a gateway, it also switches on the forwarding that its last ruleset needs, so that
+//! the machines behind it stay online.
 
 use std::fs;
 
@@ -9,7 +12,7 @@ use tokio::net::UnixStream;
 
 use crate::config::Config;
 
-/// Leaves the reason, and keeps the machines behind a gateway online. Does nothing if another node runs on this host.
+/// Does both after a failed start, unless another node runs on this host.
 pub(super) async fn clean_up(config: &Config, reason: &str) {
     if UnixStream::connect(config.run_dir.join(SOCKET)).await.is_err() {
         leave_reason(config, reason);

@@ -1,8 +1,9 @@
-//! The socket and the ports of the node.
+//! Binds the Unix socket, the API port and the peer port of the node.
 //!
-//! Kubernetes and etcd have the same default ports. Without its node, a host would keep an old policy in which those ports are open. So a
-//! port in use is an alarm, and not an error. The node does not take it later either, not even after a reboot, because the other program
-//! may only be slower. The name of that program does not count: it can be hidden, or be that of a proxy in front of Kubernetes.
+//! Kubernetes and etcd have the same default ports. If the node refused to start beside them, the host would keep an old policy in which
+//! those ports are open. So a port in use is an alarm, and not an error, and the node runs without it. The node does not take that port
+//! later either, not even after a reboot, because the other program may only be slower to start. The name of that program plays no part: it
+//! can be hidden, or be that of a proxy in front of Kubernetes.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -23,7 +24,7 @@ use tokio::net::{TcpListener, UnixListener, UnixStream};
 use super::port_alarms::{Cause, MissingPort, Port};
 use crate::config::Config;
 
-/// An abstract socket, which exists once in each network namespace, as our table does.
+/// The abstract socket by which nodes on one host notice each other. Like our nftables table, it exists once in each network namespace.
 const PRESENCE: &str = "\0appliance-node";
 
 /// A process that is just ending, such as the previous node, releases its ports within this time.
@@ -52,7 +53,7 @@ impl Listeners {
         Ok(listeners)
     }
 
-    /// A new host learns its role only by its join.
+    /// Closes both ports on a restricted host. A new host learns only from its join that it is restricted.
     pub(super) fn close_unneeded(&mut self, data_dir: &DataDir) {
         if is_restricted(data_dir) {
             self.network = None;
@@ -87,7 +88,8 @@ impl Listeners {
         self.peer.as_ref()?.local_addr().ok()
     }
 
-    /// Returns `None` if the port belongs to another program. Beside another node that is an error, because both would write the same table.
+    /// Binds one port. Returns `None` if it belongs to another program. If another node runs on this host, a port in use is an error
+    /// instead, because both nodes would write the same table.
     async fn bind_port<T>(
         &mut self,
         port: Port,
@@ -117,7 +119,7 @@ impl Listeners {
 
     /// Leaves a port that is in use to its program for good, if that program is a server.
     fn remember(&self, port: u16, data_dir: &DataDir) -> Cause {
-        // An outgoing connection can have the port by chance, and both settings of the node can name the same port.
+        // The port may be in use only by chance: by an outgoing connection, or by this node, if both of its settings name the same port.
         let has_no_server = tcp_addresses().is_ok_and(|all| all.iter().all(|address| address.port() != port));
         if has_no_server || self.ports().contains(&port) {
             return Cause::InUse;
@@ -138,7 +140,8 @@ pub(super) fn is_restricted(data_dir: &DataDir) -> bool {
     KeyFiles::try_load(data_dir.path()).is_some_and(|keys| keys.rights().is_restricted)
 }
 
-/// Lets later nodes find this one. Returns false if a node runs already. Each user can bind an abstract socket, so its owner counts.
+/// Binds [`PRESENCE`], so that later nodes find this one. Returns false if a node runs already. Any user can bind an abstract socket, so it
+/// counts as a node only if its owner is the user of this process.
 async fn announce_presence() -> bool {
     if let Ok(listener) = UnixListener::bind(PRESENCE) {
         tokio::spawn(async move { while listener.accept().await.is_ok() {} });

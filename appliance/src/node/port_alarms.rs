@@ -72,6 +72,7 @@ impl Port {
     }
 }
 
+/// Raises an alarm for each port on which the node cannot listen.
 pub(super) fn report_missing(cluster: &ClusterHandle, config: &Config, missing: &[MissingPort]) {
     let listening = tcp_addresses().unwrap_or_default();
 
@@ -96,9 +97,11 @@ pub(super) fn report_missing(cluster: &ClusterHandle, config: &Config, missing: 
     cluster.alarms.set(taken_ports::ALARM, missing.iter().map(alarm).collect());
 }
 
-/// Keeps an alarm for each port that another program has at another address of this host.
+/// Keeps an alarm for each port of the node on which another program listens at another address of this host. `bound` has the addresses on
+/// which the node listens.
 ///
-/// The rules open a port of the cluster at all addresses. The node must not give this port up, because it may need it for the quorum.
+/// The rules open a port of the cluster at all addresses, and so expose that program. The node must not give the port up, because it may
+/// need it for the quorum.
 pub(super) async fn watch_shared(cluster: ClusterHandle, config: Config, mut bound: Vec<(Port, SocketAddr)>) {
     // `[::]` leaves no address to others.
     bound.retain(|(_, own)| !(own.is_ipv6() && own.ip().is_unspecified()));

@@ -1,4 +1,7 @@
 //! Sends the commands of `block --queue` to this node in their order, and retries each until the cluster has accepted or refused it.
+//!
+//! A program such as fail2ban uses that flag so that it does not wait for the cluster: `ctl` only appends the command to a file, which this
+//! task reads.
 
 use std::io;
 use std::path::{Path, PathBuf};

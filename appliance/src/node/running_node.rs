@@ -97,6 +97,7 @@ impl RunningNode {
         Ok(Ending::Restart)
     }
 
+    /// Decides how the node ends after its enforcer has ended. If Raft has stopped too, that is the real cause.
     async fn enforcer_ended(&self, error: EnforcerError) -> Result<Ending, BoxError> {
         match tokio::time::timeout(RAFT_STOP_TIMEOUT, self.member.raft.stopped()).await {
             Ok(reason) => self.raft_stopped(reason),
@@ -131,7 +132,8 @@ impl RunningNode {
         Ok(Ending::Restart)
     }
 
-    /// After a stop that `is_requested` by a signal, the host may stay away for long.
+    /// Stops all parts. `is_requested` says that a signal has asked for the stop. The host may then stay away for long, so its last report
+    /// must reach the cluster first.
     async fn stop(self, is_requested: bool) {
         self.servers.stop().await;
 

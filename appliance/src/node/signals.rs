@@ -40,7 +40,8 @@ impl Signals {
     }
 }
 
-/// Keeps a signal from being lost while the node restarts in its own process. The restarted program would not know of it.
+/// Remembers a signal that arrives while the node stops for a restart. The restart executes the program again, which would lose the signal
+/// and keep running.
 #[derive(Default)]
 pub(crate) struct StopRequest {
     has_arrived: Arc<AtomicBool>,
@@ -58,7 +59,7 @@ impl StopRequest {
         Ok(request)
     }
 
-    /// Whether a signal has arrived. A later one ends the process at once, so the node must have stopped.
+    /// Whether a signal has arrived. From this call on, a signal ends the process at once, so call it only after the node has stopped.
     pub(crate) fn has_arrived(self) -> bool {
         self.ends_process.store(true, Ordering::SeqCst);
         self.has_arrived.load(Ordering::SeqCst)

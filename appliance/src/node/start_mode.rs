@@ -1,9 +1,9 @@
-//! Decides at start-up whether this node continues as the member in its data directory, forms a new cluster, or joins
-//! the cluster that `--join` names.
+//! Decides at start-up whether this node continues as the member in its data directory, forms a new cluster, or joins the cluster that
+//! `--join` names.
 //!
-//! If the data directory contains an identity, the node keeps it. Flags that
-//! contradict it are refused. `--join` contradicts it only if another cluster answers at that address: the members of a
-//! cluster change, and the flag may stay in a configuration file. If a crash interrupts a join, the next start with the same flags continues it.
+//! If the data directory contains an identity, the node keeps it, and refuses flags that contradict it. `--join` contradicts it only if
+//! another cluster answers at that address: the members of a cluster change, and the flag may stay in a configuration file. If a crash
+//! interrupts a join, the next start with the same flags continues it.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -25,7 +25,7 @@ use appliance_cluster::recovery::reseed::{self, ReseedError};
 use tokio::time::timeout;
 
 use crate::config::setting::Source;
-use crate::config::{Config, misread_name};
+use crate::config::{Config, released};
 
 /// The start does not wait longer for the host that `--join` names. All hosts may start at the same time.
 const JOIN_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -168,8 +168,8 @@ impl StartMode {
     }
 }
 
-/// Waits after a proxy has refused the password. If the node ended instead, systemd would start it again, and each start would send
-/// that password.
+/// Joins the cluster. If a proxy refuses the password, this waits and tries again. If the node ended instead, systemd would start it again,
+/// and each start would send that password.
 async fn join(
     joiner: &JoiningNode<'_>,
     entry: &Entry,
@@ -202,12 +202,14 @@ pub(crate) async fn check_join(
     let Some(target) = &config.join else { return Ok(()) };
     let (address, cluster) = (target.to_string(), identity.cluster_id.clone());
     let members = peers_file::load(data_dir.path(), &cluster);
+
     let is_known = identity.joined.as_ref() == Some(&address)
         || Entry::load(data_dir.path(), identity).is_some_and(|entry| entry.has_address(target))
         || members.iter().any(|member| member.api.contains(&address));
     if !is_known && is_other_cluster(data_dir.path(), identity, target).await {
         return Err(StartModeError::OtherCluster { cluster, wanted: address });
     }
+
     match identity.removed {
         true => tracing::warn!("--join {address} is ignored: cluster {cluster} has removed this host"),
         false => tracing::info!(
@@ -278,7 +280,8 @@ fn decide(stored: Option<NodeIdentity>, inputs: Inputs) -> Result<(StartMode, St
 fn check_flags(stored: &NodeIdentity, inputs: &Inputs) -> Result<(), StartModeError> {
     let is_stored = |(name, source): &&(String, Source)| {
         *name == stored.node_name
-            || (matches!(source, Source::File(_)) && misread_name(name).as_ref() == Some(&stored.node_name))
+            || (matches!(source, Source::File(_))
+                && released::misread_name(name).as_ref() == Some(&stored.node_name))
     };
     if let Some((name, _)) = inputs.node_name.as_ref().filter(|given| !is_stored(given)) {
         return Err(StartModeError::OtherName { stored: stored.node_name.clone(), wanted: name.clone() });

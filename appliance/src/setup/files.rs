@@ -1,4 +1,5 @@
-//! The content of an installation, apart from the binary.
+//! Generates the files that `appliance install` writes, apart from the binary: the systemd units, the completion scripts, the manual pages,
+//! the configuration file, and the drop-ins for another data directory.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -35,6 +36,7 @@ pub(super) fn below(prefix: &Path, command: clap::Command) -> io::Result<Vec<(Pa
             completion("zsh") + "\n_clap_dynamic_completer_appliance \"$@\"\n",
         ),
     ];
+
     let mut files: Vec<_> = texts.map(|(path, text)| (prefix.join(path), text.into_bytes())).into();
     let mut command = command.disable_help_subcommand(true);
     command.build();
@@ -42,6 +44,7 @@ pub(super) fn below(prefix: &Path, command: clap::Command) -> io::Result<Vec<(Pa
     Ok(files)
 }
 
+/// Adds the manual pages of a command and of all its visible subcommands.
 fn add_pages(command: &clap::Command, folder: &Path, files: &mut Vec<(PathBuf, Vec<u8>)>) -> io::Result<()> {
     // The examples are lines, which the page would otherwise join to paragraphs.
     let examples = command.get_after_help().map(ToString::to_string);

@@ -49,11 +49,13 @@ pub(crate) fn run(args: InstallArgs, command: clap::Command) -> Result<(), Comma
     if let Some(root) = &args.root {
         return write_files(root, &args.prefix, command);
     }
+
     check_root()?;
     let has_package = system::run("dpkg-query", &["--search", PACKAGE_BINARY]).is_ok()
         || system::run("rpm", &["--query", "--file", PACKAGE_BINARY]).is_ok();
     check_host(has_package, &args.prefix)?;
     let (data_dir, is_new_setting) = choose_data_dir(args.data_dir)?;
+
     if !has_package {
         write_files(Path::new("/"), &args.prefix, command)?;
     }
@@ -61,12 +63,14 @@ pub(crate) fn run(args: InstallArgs, command: clap::Command) -> Result<(), Comma
         let text = fs::read_to_string(CONFIG_FILE).map_err(cannot("read", Path::new(CONFIG_FILE)))?;
         write(Path::new(CONFIG_FILE), format!("{text}\ndata-dir: {data_dir}\n").as_bytes(), 0o600)?;
     }
+
     adapt_units(&data_dir)?;
     system::run("systemctl", &[&["enable"][..], &UNITS].concat())?;
     if !system::systemd_runs() {
         print("Installed. systemd does not run here, so the node starts at the next boot.");
         return Ok(());
     }
+
     system::run("systemctl", &["daemon-reload"])?;
     system::run("systemctl", &["restart", "appliance.service"]).map_err(|_| {
         "the node does not start; the kernel keeps its last rules. `journalctl -u appliance` has the reason. To go back \
@@ -79,6 +83,7 @@ pub(crate) fn run(args: InstallArgs, command: clap::Command) -> Result<(), Comma
     Ok(())
 }
 
+/// Refuses a host on which the installation would not take effect.
 fn check_host(has_package: bool, prefix: &Path) -> Result<(), CommandError> {
     if has_package && std::env::current_exe()? != Path::new(PACKAGE_BINARY) {
         return Err(format!(
@@ -115,6 +120,7 @@ fn choose_data_dir(flag: Option<String>) -> Result<(String, bool), CommandError>
     if Path::new(&wanted).exists() {
         refuse_foreign(Path::new(&wanted))?;
     }
+
     let drop_in = fs::read_to_string(DROP_INS[0]).unwrap_or_default();
     let old = files::data_dir_in(&drop_in).unwrap_or(DATA_DIR);
     // The node would form a new cluster, and the boot unit would find no policy.
@@ -158,6 +164,7 @@ fn write_files(root: &Path, prefix: &Path, command: clap::Command) -> Result<(),
     Ok(())
 }
 
+/// Creates the data directory, and writes the drop-ins that the units need for it. The default directory needs none.
 fn adapt_units(data_dir: &str) -> Result<(), CommandError> {
     // The unit cannot create it, and does not start without it.
     DirBuilder::new()

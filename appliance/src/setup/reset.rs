@@ -60,6 +60,7 @@ pub(crate) fn run(args: ResetArgs) -> Result<(), CommandError> {
         let problem = "nothing was changed: this host is not protected, so the devices would be open until they join. First run: ";
         return Err(Message::from(problem).ctl("protect").to_string().into());
     }
+
     if has_nat(&config.nft) {
         warn(if args.open { NAT_ENDS } else { NAT_ENDS_AT_BOOT });
     }
@@ -67,6 +68,7 @@ pub(crate) fn run(args: ResetArgs) -> Result<(), CommandError> {
         true => print(describe(path, args.open)),
         false => confirm(&describe(path, args.open).for_people())?,
     }
+
     // Also a service that fails at each start: after the reset it would succeed, and write a new identity.
     if is_used_by_service(path) {
         system::run("systemctl", &["stop", "appliance.service"])?;
@@ -77,6 +79,7 @@ pub(crate) fn run(args: ResetArgs) -> Result<(), CommandError> {
         }
         error => error.to_string(),
     })?;
+
     data_dir.reset()?;
     failed_start::clear(&config);
     if args.for_image {
@@ -96,6 +99,7 @@ pub(crate) fn run(args: ResetArgs) -> Result<(), CommandError> {
         // A table that does not exist cannot be deleted.
         system::run(&config.nft, &[&format!("add table inet {TABLE}; delete table inet {TABLE}")])?;
     }
+
     remove_rules_in_iptables();
     print(if args.for_image { IMAGE_IS_READY.into() } else { describe_result(args.open) });
     Ok(())
@@ -114,7 +118,7 @@ fn has_nat(nft: &Path) -> bool {
     listing.is_ok_and(|listing| listing.contains("type nat hook"))
 }
 
-/// The data is deleted already, so a failure is only reported.
+/// Removes the rules of `--past-docker` from iptables. The data is deleted already, so a failure is only reported.
 fn remove_rules_in_iptables() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let problems = runtime.and_then(|runtime| runtime.block_on(appliance_host::past_docker::remove()));
@@ -157,7 +161,7 @@ fn is_used_by_service(path: &Path) -> bool {
         && system::run("systemctl", &["cat", "appliance.service"]).is_ok()
 }
 
-/// What is lost. A damaged identity does not prevent a reset.
+/// Says what the reset deletes, for the confirmation. A damaged identity does not prevent a reset.
 fn describe(path: &Path, open: bool) -> Message {
     let cluster = match node_identity::load(path).ok().flatten() {
         Some(identity) if identity.removed => Message::default(),

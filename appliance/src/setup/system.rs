@@ -1,4 +1,4 @@
-//! What the commands need of the host: programs and systemd.
+//! Runs other programs for `install` and `reset`, and checks whether systemd runs.
 
 use std::path::Path;
 use std::process::Command;
@@ -16,7 +16,7 @@ pub(super) fn run(program: impl AsRef<Path>, arguments: &[&str]) -> Result<Strin
     }
 }
 
-/// It does not run in a chroot, for example while an image is built.
+/// Whether systemd runs on this host. It does not in a chroot, for example while an image is built.
 pub(super) fn systemd_runs() -> bool {
     Path::new("/run/systemd/system").is_dir()
 }
