@@ -1,8 +1,12 @@
-//! From stored objects back to the commands that write them: for the rules file, for differences, and for the history.
+//! Translates stored objects back into the commands that write them, for the rules file, for previews and for the history.
 //!
-//! It reads only the object. A rule that was edited as YAML has no command, because that would name something else than its effect.
+//! Each object gives a [`Line`]: a *subject*, which identifies what the command is about, and the options. In
+//! `allow 22/tcp --to web1 --limit 6/30s`, the limit is an option and the rest is the subject. Several objects can have the same subject,
+//! as the endpoint and the FelixConfiguration of `protect web1` do. Their changes are shown as one command.
+//!
+//! A rule that was edited as YAML has no command, because the command would no longer describe its effect.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use appliance_resources::blocks::ban;
 use appliance_resources::blocks::{LIST, only_host};
@@ -51,7 +55,7 @@ pub struct Line {
     /// The arguments after those of the subject.
     options: Vec<String>,
     end: Option<Time>,
-    /// A command can change only the profiles that need a rule.
+    /// The application profiles that need the rule. They are not printed, but make two lines differ if a command has changed only them.
     holders: Holders,
 }
 
@@ -69,7 +73,7 @@ enum Subject {
     /// A list of the command `list`.
     StandaloneList(String),
     ClusterAccess,
-    /// An object that commands add as they need it.
+    /// An object that commands create as they need it, such as the tier of `deny`. It has no command of its own.
     Shared,
 }
 
@@ -213,7 +217,8 @@ impl Subject {
 }
 
 impl Change {
-    /// The subject, if commands explain both versions, and the difference between them.
+    /// The subject under which the change is shown. `None` if no command explains it: the object is from YAML, or its command is the same
+    /// before and after.
     fn subject(&self) -> Option<&Subject> {
         let subject =
             if self.exists { &self.after.as_ref()?.subject } else { &self.before.as_ref()?.subject };
@@ -274,7 +279,7 @@ pub fn of_policy(object: &AnyResource) -> Option<String> {
     Some(quoted_words(arguments.iter().chain(&options)))
 }
 
-/// How a warning calls an object: by the command, the host or the list that it stands for. An object from YAML has its kind and its name.
+/// The name of an object in a warning: the command, the host or the list that it stands for. An object from YAML has its kind and its name.
 pub(crate) fn name(object: &AnyResource) -> String {
     match Line::of(object).map(|line| line.subject) {
         Some(Subject::Host(host)) => host,
@@ -302,6 +307,7 @@ pub(crate) fn difference(plan: &ObjectPlan, now: Time) -> Vec<DifferenceLine> {
             _ => None,
         },
     });
+
     let (groups, others) = grouped(changes.collect());
     let mut lines = Vec::new();
     for Group { before, after, is_unprotected, .. } in groups.into_values() {
@@ -314,6 +320,7 @@ pub(crate) fn difference(plan: &ObjectPlan, now: Time) -> Vec<DifferenceLine> {
             lines.extend(after.map(|text| Sign::Added.line(text)));
         }
     }
+
     lines.extend(others.iter().map(|change| change.sign().line(change.key.to_string())));
     lines
 }
@@ -331,7 +338,7 @@ pub fn commands(changes: Vec<Change>, now: Time) -> Vec<String> {
     lines
 }
 
-/// The commands without a manifest, and the objects that they do not explain.
+/// Returns the commands for the changes that have one, and the remaining changes.
 fn explained(changes: Vec<Change>, now: Time) -> (Vec<String>, Vec<Change>) {
     let (groups, mut others) = grouped(changes);
     let mut lines = Vec::new();
@@ -358,6 +365,7 @@ pub fn of_rule(rule: &Rule, direction: PolicyType, hosts: &Peers) -> Option<Rule
     if !other.selector.is_empty() {
         peers.extend(Peers::of_selector(&other.selector)?.values());
     }
+
     let on = if other.interfaces.is_empty() { None } else { Some(other.interfaces.clone()) };
     let (own, other) = (Some(hosts.values()), if peers.is_empty() { None } else { Some(peers) });
     let (from, to) = if is_outgoing { (own, other) } else { (other, own) };
@@ -365,11 +373,15 @@ pub fn of_rule(rule: &Rule, direction: PolicyType, hosts: &Peers) -> Option<Rule
     Some(RuleSpec { ports, from, to, on, out: is_outgoing, ..RuleSpec::default() })
 }
 
-/// Joins the objects of each subject. What a command changes besides its subject is left out of the others.
+/// Groups the changes by their subject, and also returns those without a subject.
+///
+/// The second list omits what commands change as a side effect: shared objects, and the Node of a host that has a group.
 fn grouped(mut changes: Vec<Change>) -> (BTreeMap<Subject, Group>, Vec<Change>) {
     // The flags of `protect` have the order that they have in a rules file.
     changes.sort_by_key(|change| change.key.kind != Kind::HostEndpoint);
-    let (mut groups, mut others) = (BTreeMap::<Subject, Group>::new(), Vec::new());
+
+    let mut groups = BTreeMap::<Subject, Group>::new();
+    let mut others = Vec::new();
     for change in changes {
         let Some(subject) = change.subject().cloned() else {
             others.push(change);
@@ -388,15 +400,13 @@ fn grouped(mut changes: Vec<Change>) -> (BTreeMap<Subject, Group>, Vec<Change>) 
         }
         group.changes.push(change);
     }
+
     let shared = groups.remove(&Subject::Shared).unwrap_or_default();
     if groups.is_empty() {
         others.extend(shared.changes);
     }
-    let hosts: BTreeSet<&String> = groups
-        .keys()
-        .filter_map(|subject| if let Subject::Host(host) = subject { Some(host) } else { None })
-        .collect();
-    others.retain(|change| change.key.kind != Kind::Node || !hosts.contains(&change.key.name));
+    let has_group = |host: &String| groups.contains_key(&Subject::Host(host.clone()));
+    others.retain(|change| change.key.kind != Kind::Node || !has_group(&change.key.name));
     (groups, others)
 }
 
@@ -473,6 +483,7 @@ pub fn is_shared(object: &AnyResource) -> bool {
     }
 }
 
+/// The arguments of `block` for a set with one network: the address, and `--by` for a ban. `None` if no command has written the set.
 fn block_arguments(set: &AnyResource) -> Option<Vec<String>> {
     let (net, name) = (single_net(set)?, &set.meta().name);
     let is_handed_over = only_host(set.meta()).is_some() && ban::owner_in_name(name).is_none();
@@ -494,7 +505,8 @@ fn list_subject(list: &str, object: &AnyResource, is_blocked: bool) -> Subject {
     }
 }
 
-/// The end of a command is a little later than its `--for` says.
+/// The value of `--for` for the remaining seconds. The stored end was rounded up, so this rounds down to whole hours or minutes if they are
+/// close.
 fn rounded_duration(seconds: u64) -> String {
     let unit = [3_600, 60].into_iter().find(|unit| seconds >= *unit && seconds % unit <= seconds / 50 + 2);
     duration(seconds - seconds % unit.unwrap_or(1))

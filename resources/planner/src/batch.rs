@@ -1,4 +1,8 @@
-//! Many rules in the revision of a `protect`. They are written as by their commands, but not compared with each other.
+//! Plans a *batch*: the rules, lists, blocks and NAT that `import` sends together with a `protect`, so that all of them begin in one
+//! revision.
+//!
+//! Most entries are written as their own commands would write them, but without the warnings that compare each rule with the hosts. The
+//! *ordered rules*, whose order matters, go into policies named `imported-…`, which replace those of an earlier import for the same hosts.
 
 use appliance_resources::command::WarningReason;
 use appliance_resources::command_result::{ResultAction, ResultLine};
@@ -20,14 +24,16 @@ use crate::rule::{Rules, add_tier};
 use crate::source::{PlanError, Source};
 use crate::text::{NAMED_MAX, first_names, slug};
 
-/// The order of the first such policy. It comes before all rules of `allow`.
+/// The base of the orders of the policies with ordered rules. They come before all rules of `allow`.
 const ORDER: f64 = 10_000.0;
 
-/// More rules in one direction go on in another policy.
+/// Upper limit for the ordered rules of one policy in one direction. Further rules go into the next policy.
 const RULES_PER_POLICY: usize = 1_000;
 
+/// A parsed `BatchSpec`.
 #[derive(Debug)]
 pub(crate) struct Batch {
+    /// The hosts that get the ordered rules.
     pub(crate) to: Peers,
     pub(crate) lists: Vec<List>,
     pub(crate) rules: Vec<Rules>,
@@ -35,13 +41,14 @@ pub(crate) struct Batch {
     pub(crate) removals: Vec<Rules>,
     pub(crate) blocks: Vec<Block>,
     pub(crate) nat: Vec<NatRules>,
+    /// The ordered rules for incoming connections. The next two fields have those for outgoing and for forwarded ones.
     pub(crate) ingress: Vec<Rule>,
     pub(crate) egress: Vec<Rule>,
     pub(crate) forwarded: Vec<Rule>,
 }
 
 impl Batch {
-    /// Adds to the plan that protects these hosts.
+    /// Adds the batch to the plan that protects these hosts.
     pub(crate) fn plan(
         &self,
         fleet: &Fleet<'_>,
@@ -59,6 +66,7 @@ impl Batch {
         for list in &self.lists {
             list.replace(fleet.source, facts, plan, Purpose::Rules)?;
         }
+
         let names: Vec<&str> = self.lists.iter().map(|list| list.name.as_str()).collect();
         for rules in &self.rules {
             rules.write(fleet.source, plan, &names, facts)?;
@@ -69,16 +77,19 @@ impl Batch {
         for nat in &self.nat {
             nat.write(fleet.source, plan)?;
         }
+
         self.write_ordered(fleet.source, plan)?;
         warn_of_other_policies(fleet, hosts, plan)
     }
 
+    /// Plans the policies with the ordered rules, and deletes those of an earlier import that are left over.
     fn write_ordered(&self, source: &dyn Source, plan: &mut ObjectPlan) -> Result<(), PlanError> {
         let selector = self
             .to
             .host_selector(source)?
             .ok_or_else(|| "--to takes only hosts, labels and `all`".to_owned())?;
         let id = format!("{}-{}", slug(&self.to.values().join(" ")), short_hash(&selector));
+
         if !self.forwarded.is_empty() {
             add_tier(source, plan, FORWARD_TIER, FORWARD_TIER_ORDER)?;
         }
@@ -89,22 +100,26 @@ impl Batch {
             apply_on_forward: true,
             ..spec
         });
+
         let mut unused = source.list(Kind::GlobalNetworkPolicy, &format!("{IMPORTED}={id}"))?;
         for (spec, number) in own.zip(1..).chain(forwarded.zip(1..)) {
             let name =
                 format!("imported-{}{id}-{number}", if spec.apply_on_forward { "forward-" } else { "" });
             let stored = source.get(&ResourceKey::global(Kind::GlobalNetworkPolicy, &name))?;
             unused.retain(|policy| policy.meta().name != name);
+
             let mut metadata = metadata(&name, stored.as_ref());
             metadata.labels.insert(IMPORTED.to_owned(), id.clone());
             let spec =
                 PolicySpec { selector: selector.clone(), order: Some(ORDER + f64::from(number)), ..spec };
             let is_changed = plan.put(GlobalNetworkPolicy { metadata, spec }.into(), stored.as_ref());
+
             if is_changed && stored.is_some() {
                 plan.warn(WarningReason::Replaced, "this replaces the ordered rules of an earlier import");
             }
             plan.report(ResultLine::new(ResultAction::Import, format!("policy {name}"), is_changed));
         }
+
         for policy in &unused {
             plan.delete(policy);
             plan.warn(WarningReason::Replaced, "this deletes ordered rules of an earlier import");
@@ -113,7 +128,7 @@ impl Batch {
     }
 }
 
-/// As few policies as the rules need.
+/// Divides the ordered rules among as few policies as possible.
 fn parts<'a>(ingress: &'a [Rule], egress: &'a [Rule]) -> impl Iterator<Item = PolicySpec> + 'a {
     (0..ingress.len().max(egress.len()).div_ceil(RULES_PER_POLICY)).map(move |number| {
         let [ingress, egress] = [ingress, egress]
@@ -128,6 +143,7 @@ fn parts<'a>(ingress: &'a [Rule], egress: &'a [Rule]) -> impl Iterator<Item = Po
     })
 }
 
+/// Warns of the stored policies that apply to these hosts and that the batch leaves as they are.
 fn warn_of_other_policies(
     fleet: &Fleet<'_>,
     hosts: &[&Host],

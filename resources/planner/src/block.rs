@@ -1,4 +1,7 @@
-//! `block` and `unblock`.
+//! Plans `block` and `unblock`.
+//!
+//! Each blocked address is a GlobalNetworkSet of its own, whose name follows from the address. With `--by fail2ban`, the name also has that
+//! program as its *owner*, so several programs can block one address, and each can end its own block. `list.rs` plans blocked lists.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,8 +24,8 @@ use crate::plan::{ObjectPlan, lasts, metadata};
 use crate::source::{PlanError, Source};
 use crate::text::{NAMED_MAX, slug};
 
-/// The kernel has one set for all blocks with the same end. So an end is rounded up to one of these numbers of seconds, and to at
-/// most a sixtieth of the time.
+/// The numbers of seconds to which the end of a block can be rounded up. The kernel has one set for all blocks with the same end, so
+/// rounding keeps the sets few. A step is at most a sixtieth of the block's duration.
 const STEPS: [u64; 14] = [86_400, 43_200, 21_600, 7_200, 3_600, 1_800, 600, 300, 120, 60, 30, 10, 5, 2];
 
 /// Upper limit for the bans that a warning counts.
@@ -69,6 +72,7 @@ impl Block {
     }
 }
 
+/// Plans the block of one network. A stored block that lasts at least as long stays as it is.
 pub(crate) fn block(
     source: &dyn Source,
     plan: &mut ObjectPlan,
@@ -83,6 +87,7 @@ pub(crate) fn block(
             format!("the block of {text} has no effect: a host never blocks its own packets"),
         );
     }
+
     let stored = source.get(&key)?;
     let mut spec = GlobalNetworkSetSpec { nets: vec![text.clone()] };
     if let Some(stored) = &stored {
@@ -105,6 +110,7 @@ pub(crate) fn block(
         }
         spec = earlier.spec.clone();
     }
+
     let mut metadata = metadata(&key.name, stored.as_ref());
     metadata.annotations.remove(ONLY_ON);
     Purpose::Block { end }.mark(&mut metadata);
@@ -122,19 +128,22 @@ impl Unblock {
     }
 }
 
+/// Plans the end of the blocks of these sorted networks, and warns of the other blocks that still have their addresses.
 fn unblock(
     source: &dyn Source,
     nets: &[IpNet],
     by: Option<&str>,
     now: Time,
 ) -> Result<ObjectPlan, PlanError> {
-    let (mut plan, mut blocks) = (ObjectPlan::default(), Vec::new());
+    let mut plan = ObjectPlan::default();
+    let mut blocks = Vec::new();
     for net in nets {
         match source.get(&key(*net, by))? {
             Some(own) => blocks.push(own),
             None => plan.depend_on(key(*net, by), None),
         }
     }
+
     let named = NetSet::new(nets.to_vec());
     // A program that ends its own block needs no list of all.
     if by.is_none() {
@@ -143,6 +152,8 @@ fn unblock(
         blocks.extend(source.bans(&is_named, usize::MAX)?);
         blocks.extend(source.bans(&|net| named.overlaps(net) && !is_named(net), COUNTED_BANS_MAX)?);
     }
+
+    // Only the blocks of exactly these networks end. Of the others, those that the open trial changes return if it is not confirmed.
     let is_ended = |set: &&AnyResource| single_net(set).is_some_and(|net| nets.binary_search(&net).is_ok());
     let (ended, others): (Vec<_>, Vec<_>) = blocks.iter().partition(is_ended);
     let (replaced, mut others): (Vec<_>, Vec<_>) =
@@ -150,10 +161,12 @@ fn unblock(
     if by.is_none() {
         others.extend(source.on_trial().values().flatten());
     }
+
     ended.iter().for_each(|set| plan.delete(set));
     let ended: BTreeSet<IpNet> = ended.into_iter().filter_map(single_net).collect();
     let blocked = Blocked::find(others.into_iter(), now, |entry| named.overlaps(entry));
     let after_trial = Blocked::find(replaced.into_iter(), now, |entry| named.overlaps(entry));
+
     for net in nets {
         let (text, was_blocked) = (net_text(net), ended.contains(net));
         let remaining = blocked.describe(blocked.nets.overlapping(net));
@@ -177,7 +190,8 @@ fn unblock(
     Ok(plan)
 }
 
-/// The command of a program succeeds anyway. It comes too often to read the lists.
+/// After `unblock --by`, warns if the address is also blocked by another owner, or by a user. It does not search the blocked lists, because
+/// programs run this command too often.
 fn warn_of_other_owners(
     source: &dyn Source,
     plan: &mut ObjectPlan,
@@ -205,7 +219,7 @@ pub fn single_net(set: &AnyResource) -> Option<IpNet> {
     entries(set).next()
 }
 
-/// Some entries of the blocks in force.
+/// The entries of the blocks in force that a caller is interested in, each with its object, for warnings.
 pub(crate) struct Blocked<'a> {
     pub(crate) nets: NetSet,
     blocks: BTreeMap<IpNet, &'a AnyResource>,
@@ -256,6 +270,7 @@ pub(crate) fn step(seconds: Option<u64>) -> u64 {
     STEPS.into_iter().find(|step| step * 60 <= seconds.unwrap_or(0)).unwrap_or(1)
 }
 
+/// The key of the block of a network, with its owner if it has one.
 pub(crate) fn key(net: IpNet, by: Option<&str>) -> ResourceKey {
     let mut name = ban::name_without_owner(net);
     if let Some(by) = by {

@@ -1,4 +1,5 @@
-//! `cluster-access`: who reaches the ports of the cluster besides its members.
+//! Plans `cluster-access --from NETWORKS`, which limits who can connect to the API port and the peer port. The members always can. The
+//! command stores the single ClusterAccess object, and `--from any` deletes it.
 
 use std::collections::BTreeSet;
 
@@ -100,7 +101,8 @@ impl ClusterClients {
     }
 }
 
-/// The hosts admit the addresses of members by themselves, but not a relay, through which anybody can connect.
+/// Refuses networks that would cut off a member behind a *relay*, such as a proxy or a load balancer. The hosts admit the addresses of
+/// members automatically, but not that of a relay, because anybody can connect through it.
 fn check_relays(source: &dyn Source, nets: &BTreeSet<IpNet>) -> Result<(), PlanError> {
     let mut relays = source.relays()?;
     relays.retain(|(_, relay)| !nets.iter().any(|net| net.contains(relay)));
@@ -116,7 +118,7 @@ fn check_relays(source: &dyn Source, nets: &BTreeSet<IpNet>) -> Result<(), PlanE
     Err(PlanError::Unsafe(why))
 }
 
-/// A user may expect that the command adds to the earlier networks.
+/// Warns of the earlier networks that lose access, because a user may expect that the command adds to them.
 fn warn_of_lost_networks(earlier: &ClusterClients, nets: &BTreeSet<IpNet>, plan: &mut ObjectPlan) {
     let ClusterClients::Limited(earlier) = earlier else { return };
     let lost = earlier.iter().filter(|earlier| !nets.iter().any(|net| net.contains(*earlier)));

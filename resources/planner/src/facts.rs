@@ -1,4 +1,6 @@
-//! What the planner must know besides the stored objects. `Request::needs` says which of it a command uses.
+//! The facts that the planner needs besides the stored objects, such as the time, the SSH ports of a host, or the content of a download.
+//!
+//! The planner has no I/O, so the node gathers the facts in advance. `Request::needs` says which of them a command uses.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,7 +51,7 @@ pub struct OwnHost {
     pub network: HostNetwork,
     /// The protocols and ports on which it listens. They matter only beside published ports.
     pub listening: BTreeSet<(u8, u16)>,
-    /// Those on which it listens only at loopback addresses. They matter only for a port forward.
+    /// The protocols and ports on which it listens only at loopback addresses. They matter only for a port forward.
     pub loopback_ports: BTreeSet<(u8, u16)>,
 }
 
@@ -86,7 +88,8 @@ impl Facts {
         Facts { now, ..Facts::default() }
     }
 
-    /// The newest description of a host that gets NAT. A script can add an address just before its rule.
+    /// The newest description of the network of a host that gets NAT. It prefers what the host has just reported to the stored one, because
+    /// a script can add an address just before its rule.
     pub(crate) fn network_of(
         &self,
         host: &str,

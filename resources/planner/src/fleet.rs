@@ -1,4 +1,7 @@
-//! The hosts and policies as they are enforced after a plan, for its warnings.
+//! The [`Fleet`]: all hosts of the cluster with their endpoints and settings, as they will be once a plan is stored. The changes of the
+//! open trial are included.
+//!
+//! Commands use it for their warnings, for example that a new rule has no effect because its host is not protected.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +22,7 @@ use crate::text::{NAMED_MAX, command, first_names};
 /// What is known about the SSH server of a host.
 #[derive(Clone, Debug, Default)]
 pub struct SshSearch {
-    /// Its ports. Empty if the host was not asked, or does not answer.
+    /// The ports of the SSH server. Empty if the host was not asked, or does not answer.
     pub found: Vec<u16>,
     /// All TCP ports on which the host listens.
     pub listening: Vec<u16>,
@@ -44,17 +47,22 @@ pub(crate) struct Host {
     pub(crate) name: String,
     /// If the host is open, the endpoint that `protect` would write.
     pub(crate) endpoint: HostEndpoint,
+    /// Whether the host is not protected.
     pub(crate) is_open: bool,
+    /// Whether `appliance disarm` has opened the host for a time that is not over.
     pub(crate) is_disarmed: bool,
     pub(crate) ssh: Ssh,
+    /// The merged FelixConfigurations of the host.
     pub(crate) settings: FelixConfigurationSpec,
 }
 
 impl<'a> Fleet<'a> {
     pub(crate) fn read(source: &'a dyn Source, plan: &ObjectPlan, now: Time) -> Result<Fleet<'a>, PlanError> {
-        let (nodes, endpoints) = (after(source, plan, Kind::Node)?, after(source, plan, Kind::HostEndpoint)?);
-        let (configurations, disarmed) =
-            (after(source, plan, Kind::FelixConfiguration)?, disarmed(source, now)?);
+        let nodes = after(source, plan, Kind::Node)?;
+        let endpoints = after(source, plan, Kind::HostEndpoint)?;
+        let configurations = after(source, plan, Kind::FelixConfiguration)?;
+        let disarmed = disarmed(source, now)?;
+
         let shared = configurations.values().filter_map(as_configuration);
         let shared: Vec<_> = shared.filter(|one| !one.metadata.name.starts_with(NODE_PREFIX)).collect();
         let host = |endpoint: HostEndpoint, is_open| {
@@ -69,11 +77,9 @@ impl<'a> Fleet<'a> {
             let settings = for_node(&name, &labels, shared.iter().copied().chain(own)).spec;
             Host { is_disarmed: disarmed.contains(&name), name, endpoint, is_open, ssh, settings }
         };
-        let mut hosts: Vec<Host> = endpoints
-            .values()
-            .filter_map(as_endpoint)
-            .map(|endpoint| host(endpoint.clone(), false))
-            .collect();
+
+        let in_force = endpoints.values().filter_map(as_endpoint);
+        let mut hosts = Vec::from_iter(in_force.map(|endpoint| host(endpoint.clone(), false)));
         for node in nodes.values().map(AnyResource::meta) {
             if !endpoints.contains_key(&protection::endpoint_key(&node.name)) {
                 hosts.push(host(protection::endpoint(&node.name, node.labels.clone()), true));
@@ -134,6 +140,7 @@ pub(crate) fn warn_of_gaps(hosts: &[&Host], plan: &mut ObjectPlan) {
     let with = |has_gap: fn(&Host) -> bool| -> BTreeSet<&String> {
         hosts.iter().filter(|host| !host.is_open && has_gap(host)).map(|host| &host.name).collect()
     };
+
     let observed = with(|host| host.endpoint.is_observed());
     if let Some(first) = observed.first() {
         let hosts = subject(&observed);
@@ -143,7 +150,9 @@ pub(crate) fn warn_of_gaps(hosts: &[&Host], plan: &mut ObjectPlan) {
             Message::from(format!("{hosts} only observed, so all ports stay open until: ")).then(protect),
         );
     }
+
     warn_of_disarmed(with(|host| host.is_disarmed).into_iter(), plan);
+
     let without_ipv6 = with(|host| host.settings.ipv6_support == Some(false));
     if !without_ipv6.is_empty() {
         plan.warn(

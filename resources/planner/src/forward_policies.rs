@@ -1,4 +1,7 @@
 //! Warns if the policy of another table would drop the forwarded connections of a new rule, and says whether `--past-docker` helps.
+//!
+//! The usual case is Docker, whose FORWARD chain drops all packets that are not for its containers. The check predicts the drops twice: for
+//! the new rules as they are, and for the same rules with `--past-docker`. If a drop disappears, the warning advises that flag.
 
 use appliance_resources::address::Family;
 use appliance_resources::command::{CommandWarning, WarningReason};
@@ -24,7 +27,7 @@ struct Forwarded {
     of_ports: Vec<Rule>,
 }
 
-/// `keys` are those of the new NatPolicies, or of the policies of `allow`.
+/// Adds the warnings for one host. `keys` are those of the new NatPolicies, or of the policies of `allow`.
 pub(crate) fn compare(
     keys: &[ResourceKey],
     fleet: &Fleet<'_>,
@@ -33,6 +36,8 @@ pub(crate) fn compare(
     plan: &mut ObjectPlan,
 ) -> Result<(), PlanError> {
     let new = Forwarded::of(keys.iter().filter_map(|key| plan.object(key)));
+
+    // An older node reports only that Docker filters, and not its rules.
     if network.forward_policies.is_empty()
         && network.forward_filters.contains(DOCKER)
         && new.needs_forwarding()
@@ -123,6 +128,7 @@ impl Forwarded {
         !self.rules.is_empty() || self.nat.iter().any(forwards)
     }
 
+    /// The same rules with `--past-docker`.
     fn with_flag(&self) -> Forwarded {
         let options = RuleOptions { past_docker: true, ..RuleOptions::default() };
         let with_flag = |rule: &Rule| Rule { metadata: options.metadata(), ..rule.clone() };
@@ -134,7 +140,7 @@ impl Forwarded {
         }
     }
 
-    /// The network once the node has added its rule to iptables.
+    /// The network as it is once the node lets those of these rules that have `--past-docker` pass Docker's chain.
     fn added_to(&self, network: &HostNetwork) -> HostNetwork {
         let mut network = network.clone();
         for policy in &mut network.forward_policies {
@@ -143,6 +149,7 @@ impl Forwarded {
         network.with_consents(&self.nat, &Vec::from_iter(&self.rules)).with_published_consents(&self.of_ports)
     }
 
+    /// The policies of other tables that drop the connections of these rules.
     fn drops_in<'a>(&self, network: &'a HostNetwork) -> ForeignDrops<'a> {
         let mut drops = ForeignDrops::default();
         self.nat.iter().for_each(|nat| drops.add(network.foreign_drops_of_nat(nat)));

@@ -1,4 +1,4 @@
-//! The interfaces in the flags of commands.
+//! Parses the interfaces in flags such as `--on eth1,wg*`, and explains what is wrong with a value.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,9 @@ pub(crate) const ANY: &str = "any";
 /// The word for no guest bridges.
 pub(crate) const NONE: &str = "none";
 
-/// Parses the values of a flag into sorted patterns. `reset` is the word for the empty list: [`ANY`] or [`NONE`].
+/// Parses the values of a flag into sorted patterns. `None` means that the flag was omitted.
+///
+/// `reset` is the word with which the user asks for the empty list: [`ANY`] for a flag such as `--on`, and [`NONE`] for `--guests`.
 pub(crate) fn parse(
     flag: &str,
     values: Option<&[String]>,
@@ -28,6 +30,7 @@ pub(crate) fn parse(
     if patterns.len() > PATTERNS_MAX {
         return Err(format!("{flag} has more than {PATTERNS_MAX} interfaces; use a prefix such as 'wg*'"));
     }
+
     for pattern in &patterns {
         let is_all = [ANY, "all", interface::ANY].contains(&pattern.to_lowercase().as_str());
         if patterns.len() == 1 && (pattern.eq_ignore_ascii_case(reset) || (is_all && reset == ANY)) {

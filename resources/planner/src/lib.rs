@@ -1,4 +1,5 @@
-//! Turns a command and the stored objects into changes and warnings. It has no clock and no I/O.
+//! The planner turns a command such as `allow 443/tcp`, together with the stored objects, into changes of objects and warnings. It has no
+//! clock and no I/O.
 //!
 //! ```text
 //!   CommandSpec ─► Request::parse ─► Request::plan ─► ObjectPlan: changes, conditions, results, warnings
@@ -25,8 +26,11 @@
 //!
 //! [`as_command`] goes the other way, from an object to its command.
 //!
-//! A request does not change after it is parsed, and a plan does not change after it is returned. The node gathers the [`facts`] before
-//! it plans, and puts the warnings of its own checks into the response.
+//! In this crate, a *plan* is an [`ObjectPlan`](plan::ObjectPlan): the objects that a command writes. The *plan* of the manual, which says
+//! who gains and loses access, is calculated elsewhere.
+//!
+//! A request does not change after it is parsed, and a plan does not change after it is returned. The node gathers the [`facts`] before it
+//! plans, and puts the warnings of its own checks into the response.
 //!
 //! A node plans inside its write pipeline. `ctl` plans for a node that is too old for that, for `suggest --enforce`, and for each undo on the web page.
 //!

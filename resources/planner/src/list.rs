@@ -1,7 +1,8 @@
-//! A named list of addresses, for rules or as a block.
+//! Plans the content of a *list*: a named set of addresses that rules can use, or that is blocked as a whole. The content comes from a file
+//! or from a download.
 //!
-//! An object has a limited size, so a list is divided into parts by a hash of each entry. An entry keeps its part, and the node
-//! replicates only the difference of each.
+//! An object has a limited size, so a list is stored as several GlobalNetworkSets, its *parts*. A hash of each entry chooses its part. So
+//! an entry stays in its part when others change, and the node replicates only the difference.
 
 use appliance_resources::blocks::{BLOCK, LIST, ONLY_ON, only_host};
 use appliance_resources::command::{DownloadSpec, WarningReason};
@@ -24,7 +25,8 @@ use crate::sharp_change;
 use crate::source::{PlanError, Source, in_force, is_host};
 use crate::text::command;
 
-/// The average number of entries in a part is at most this. With the longest entries, it has about half of the limit for objects.
+/// Upper limit for the average number of entries in a part. Even with the longest entries, such a part has only about half of the maximum
+/// size of an object.
 pub(crate) const PART_ENTRIES: usize = 40_000;
 
 /// Entries that a message names.
@@ -36,13 +38,13 @@ pub struct List {
     /// Its name.
     pub name: String,
     pub(crate) origin: Origin,
-    /// Whether a sharp change is only a warning.
+    /// Whether the content is stored even if it differs sharply from the old one (`sharp_change.rs`), as with `--accept`.
     pub is_accepted: bool,
     /// Whether it comes from the command `list`.
     pub(crate) is_standalone: bool,
 }
 
-/// What a network set is for.
+/// What a list or another network set is for: rules select it, or its addresses are blocked.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Purpose {
     Rules,
@@ -67,7 +69,7 @@ impl List {
         })
     }
 
-    /// Checks the URLs, because they are used before the ListSource is written.
+    /// A list that is downloaded. The URLs are validated here, because the download happens before the ListSource is written.
     pub(crate) fn with_urls(name: String, download: DownloadSpec, purpose: Purpose) -> Result<List, String> {
         let DownloadSpec { urls, every, public_only, skip_bad_lines, accept } = download;
         let spec = ListSourceSpec {
@@ -92,8 +94,8 @@ impl List {
         if let Origin::Urls(spec) = &self.origin { Some(spec) } else { None }
     }
 
-    /// Whether the stored source is as the command asks. A command never takes `--public-only` away from the same URLs, because a
-    /// Deny rule may rely on it.
+    /// Whether the stored ListSource already has the URLs and options of the command. A stored `--public-only` is no difference: a command
+    /// never removes it from the same URLs, because a Deny rule may rely on it.
     pub fn follows(&self, stored: &ListSourceSpec) -> bool {
         let Some(wanted) = self.new_source() else { return false };
 
@@ -144,6 +146,7 @@ impl List {
                 format!("{name} is a host, so rules would not mean the list; choose another name").into()
             );
         }
+
         if let (Purpose::Block { end }, Some(first)) = (&mut purpose, stored.first()) {
             let earlier = Time::of(&first.meta().annotations);
             if earlier != *end && lasts(earlier, *end) {
@@ -156,19 +159,25 @@ impl List {
                 );
             }
         }
+
         let mut before: Vec<IpNet> = stored.iter().flat_map(entries).collect();
         before.sort_unstable();
 
         let earlier_changes = plan.changes().count();
-        let followed = list_source::find(source, name)?;
-        let download =
-            self.origin.plan(name, self.is_standalone, followed.as_ref(), facts.downloads.get(name), plan)?;
+        let old_source = list_source::find(source, name)?;
+        let download = self.origin.plan(
+            name,
+            self.is_standalone,
+            old_source.as_ref(),
+            facts.downloads.get(name),
+            plan,
+        )?;
 
         let wanted = self
             .nets(facts)
             .ok_or_else(|| PlanError::Unreadable(format!("the list {name} was not downloaded")))?;
         let nets = self.without_omissions(source, plan, purpose, download.as_ref(), &before, wanted)?;
-        let has_same_urls = download.zip(followed).is_some_and(|(new, old)| new.urls == old.spec.urls);
+        let has_same_urls = download.zip(old_source).is_some_and(|(new, old)| new.urls == old.spec.urls);
         self.check_change(&before, &nets, has_same_urls, plan)?;
         self.write_parts(source, plan, purpose, &nets, &stored)?;
 
@@ -177,7 +186,8 @@ impl List {
         Ok(())
     }
 
-    /// Nobody checks a download, so it leaves out more than a file.
+    /// Removes the addresses that the list must not have, such as those of members in a block. A download loses more than a file does,
+    /// because no person has checked it.
     fn without_omissions(
         &self,
         source: &dyn Source,
@@ -196,6 +206,7 @@ impl List {
             omissions.push(Omission::never_blocked(source)?);
             omissions.push(Omission::members(source, before)?);
         }
+
         let mut nets = wanted.to_vec();
         for omission in omissions {
             nets = omission.apply(&self.name, nets, plan);
@@ -213,7 +224,8 @@ impl List {
         Ok(nets)
     }
 
-    /// Refuses a download that differs sharply from the stored list. Other URLs are expected to have another size.
+    /// Refuses a download that differs sharply from the stored list, or only warns if it is accepted. The sizes count against a download
+    /// only if the URLs are the same.
     fn check_change(
         &self,
         before: &[IpNet],
@@ -228,6 +240,7 @@ impl List {
         if has_same_urls && !before.is_empty() {
             objection = objection.or(smaller.clone()).or_else(|| sharp_change::wider(before, after));
         }
+
         if !self.is_accepted
             && let Some(why) = objection
         {
@@ -235,6 +248,7 @@ impl List {
                 if has_same_urls { how_to_accept(name) } else { "If that is right, add --accept".into() };
             return Err(Message::from(format!("with this download, the list {name} {why}. ")).then(remedy));
         }
+
         if let Some(why) = very_wide {
             plan.warn(WarningReason::Other, format!("the list {name} {why}"));
         }
@@ -244,6 +258,7 @@ impl List {
         Ok(())
     }
 
+    /// Distributes the entries among the parts, and deletes the parts that are no longer needed.
     fn write_parts(
         &self,
         source: &dyn Source,
@@ -261,9 +276,8 @@ impl List {
         let keys: Vec<ResourceKey> = (0..count).map(|index| part_key(name, index)).collect();
 
         // A new part must not extend the block of one host to all hosts.
-        let followed = list_source::find(source, name)?;
-        let earlier =
-            stored.first().map(AnyResource::meta).or(followed.as_ref().map(|followed| &followed.metadata));
+        let old_source = list_source::find(source, name)?;
+        let earlier = stored.first().map(AnyResource::meta).or(old_source.as_ref().map(|one| &one.metadata));
         let host = earlier.and_then(only_host);
         let is_standalone = self.is_standalone || earlier.is_some_and(is_standalone);
 
@@ -320,10 +334,9 @@ impl Purpose {
 /// Plans the deletion of a blocked list.
 pub(crate) fn unblock(source: &dyn Source, name: &str) -> Result<ObjectPlan, PlanError> {
     let (mut plan, parts) = (ObjectPlan::default(), parts(source, name, Purpose::Block { end: None })?);
-    let followed =
-        list_source::find(source, name)?.filter(|followed| followed.spec.block).map(AnyResource::from);
-    if let Some(followed) = &followed {
-        plan.delete(followed);
+    let old_source = list_source::find(source, name)?.filter(|one| one.spec.block).map(AnyResource::from);
+    if let Some(old_source) = &old_source {
+        plan.delete(old_source);
     }
     if parts.is_empty() {
         let first = part_key(name, 0);
@@ -388,7 +401,8 @@ fn difference(these: &[IpNet], those: &[IpNet], verb: &str) -> String {
     }
 }
 
-/// The same in every version, and even for networks whose last bits are all zero.
+/// The hash that chooses the part of an entry. It must be the same in every version, and it spreads networks evenly although their last
+/// bits are all zero.
 fn hash(net: &IpNet) -> usize {
     let bits = match net {
         IpNet::V4(net) => u128::from(net.addr().to_bits()),

@@ -11,19 +11,20 @@ use crate::rule::id::{RuleId, uses_list};
 use crate::source::{PlanError, Source};
 use crate::text::{NAMED_MAX, command, first_names};
 
-/// A list that does not exist is no error, so that a script can be repeated.
+/// Plans the deletion, unless the list is blocked or a rule may use it. A list that does not exist is no error, so that a script can be
+/// repeated.
 pub(crate) fn plan(source: &dyn Source, name: &str, facts: &Facts) -> Result<ObjectPlan, PlanError> {
     let parts = source.list(Kind::GlobalNetworkSet, &format!("{LIST}={name}"))?;
-    let followed = list_source::find(source, name)?;
+    let old_source = list_source::find(source, name)?;
 
     let is_blocked = parts.iter().any(|part| part.block().is_some());
-    if is_blocked || followed.as_ref().is_some_and(|followed| followed.spec.block) {
+    if is_blocked || old_source.as_ref().is_some_and(|one| one.spec.block) {
         let why = Message::from(format!("the list {name} is blocked. To end that, and delete it: "));
         return Err(why.then(command(["unblock", "--list", name])).into());
     }
 
     let mut plan = ObjectPlan::default();
-    followed.map(AnyResource::from).iter().chain(&parts).for_each(|object| plan.delete(object));
+    old_source.map(AnyResource::from).iter().chain(&parts).for_each(|object| plan.delete(object));
     if plan.is_change() {
         refuse_if_used(source, name)?;
         refuse_beside_local_rules(name, facts)?;
@@ -33,7 +34,7 @@ pub(crate) fn plan(source: &dyn Source, name: &str, facts: &Facts) -> Result<Obj
     Ok(plan)
 }
 
-/// Only its host knows what a local rule uses.
+/// Refuses while any host has rules with `--local`. Only that host knows whether they use the list.
 fn refuse_beside_local_rules(name: &str, facts: &Facts) -> Result<(), PlanError> {
     if facts.with_local_rules.is_empty() {
         return Ok(());
@@ -46,7 +47,7 @@ fn refuse_beside_local_rules(name: &str, facts: &Facts) -> Result<(), PlanError>
     Err(why.mention("status HOST").then(" shows them").into())
 }
 
-/// Without its list, a `deny` would admit its clients, or deny its exceptions. An open trial can be kept or can
+/// Refuses if a rule uses the list. Without it, a `deny` would admit its clients, or deny its exceptions. An open trial can be kept or can
 /// revert, so the rules of both states count.
 fn refuse_if_used(source: &dyn Source, name: &str) -> Result<(), PlanError> {
     let mut users = Vec::from_iter(source.on_trial().values().flatten().cloned());

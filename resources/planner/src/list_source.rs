@@ -1,4 +1,5 @@
-//! Where the content of a list comes from, and the plan for its ListSource.
+//! Plans the ListSource of a list of addresses: the object with the URLs from which the cluster downloads the list regularly. A list from a
+//! file has none. `list.rs` plans the content.
 
 use std::time::Duration;
 
@@ -12,11 +13,11 @@ use crate::plan::{ObjectPlan, metadata};
 use crate::source::{PlanError, Source};
 use crate::text::{command, duration, slug};
 
-/// Providers refuse clients that download more often.
+/// A shorter time between downloads gets a warning, because providers refuse such clients.
 const USUAL_PERIOD_MIN: Duration = Duration::from_secs(5 * 60);
 
-/// The annotation of the objects of a list that the command `list` has stored. Such a list has its own line in a rules file, whereas
-/// the URL of another one is in the line of a rule, or in YAML.
+/// The annotation of a *standalone* list, which the command `list` has stored. Such a list has its own line in a rules file. The URL of any
+/// other list is in the line of the rule that uses it, or in YAML.
 const STANDALONE: &str = "appliance/standalone";
 
 /// Where the new content of a list comes from.
@@ -122,7 +123,8 @@ pub fn acceptance(list: &str) -> Message {
     command(["refresh", list, "--accept"])
 }
 
-/// Uses a listing, which also works with a node that is older than the kind.
+/// The ListSource of a list. It lists the kind instead of getting the object, because that also works with a node that is older than the
+/// kind.
 pub(crate) fn find(source: &dyn Source, list: &str) -> Result<Option<ListSource>, PlanError> {
     match source.list(Kind::ListSource, "")?.into_iter().find(|object| object.meta().name == list) {
         Some(AnyResource::ListSource(found)) => Ok(Some(found)),
@@ -130,7 +132,7 @@ pub(crate) fn find(source: &dyn Source, list: &str) -> Result<Option<ListSource>
     }
 }
 
-/// Warns of the lists whose restored content lasts only until their next download.
+/// After a rollback, warns of the lists whose restored content lasts only until their next download.
 pub(crate) fn warn_of_restored(source: &dyn Source, plan: &mut ObjectPlan) -> Result<(), PlanError> {
     for stored in source.list(Kind::ListSource, "")? {
         let name = &stored.meta().name;
@@ -153,7 +155,7 @@ pub(crate) fn warn_of_restored(source: &dyn Source, plan: &mut ObjectPlan) -> Re
 /// How the names of the GlobalNetworkSets of all lists begin.
 pub const PART_PREFIX: &str = "list-";
 
-/// How those of one list begin.
+/// The beginning of the names of the GlobalNetworkSets of one list.
 pub fn part_prefix(list: &str) -> String {
     if slug(list) == list {
         format!("{PART_PREFIX}{list}.")

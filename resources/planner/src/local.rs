@@ -1,6 +1,7 @@
-//! `--local`: the usual objects of a rule or a block, which only one host gets.
+//! `--local` adds a rule or a block on one host without its cluster, for example while the cluster has no quorum. The planner writes the
+//! usual objects, which only that host gets.
 //!
-//! A host without its cluster may have no clock either. So the objects have no end, and the node gives each a timer.
+//! A host without its cluster may have no correct clock either. So the objects have no end time, and the node gives each a timer.
 
 use std::time::Duration;
 
@@ -37,7 +38,7 @@ pub fn command_of(object: &AnyResource) -> Option<String> {
     }
 }
 
-/// Checks a local command, and returns it as a permanent one.
+/// Checks a local command, and returns it without its `--for`, so that the planner writes objects without an end.
 pub(crate) fn without_time(spec: &CommandSpec) -> Result<CommandSpec, String> {
     let mut plain = spec.clone();
     let (removes, has_other_option) = if let Some(rule) = plain.allow.as_mut().or(plain.deny.as_mut()) {

@@ -1,4 +1,5 @@
-//! Addresses, networks and ranges as people write them.
+//! Parses addresses as people write them: `10.0.0.1`, `10.0.0.0/8`, `10.0.0.0/255.0.0.0` or `10.0.0.1-10.0.0.9`. [`NetSet`] is a set of
+//! networks for fast lookups.
 
 use std::net::IpAddr;
 
@@ -27,8 +28,8 @@ const PRIVATE: [&str; 12] = [
     "ff00::/8",
 ];
 
-/// The networks of these arguments, sorted and without repetitions. A download that has failed must not empty a list, so there must
-/// be one.
+/// Parses arguments into networks, sorted and without repetitions. At least one is required, because a failed download must not empty a
+/// list.
 pub(crate) fn parse_all(arguments: &[String]) -> Result<Vec<IpNet>, String> {
     let mut nets = Vec::new();
     for text in arguments {
@@ -45,7 +46,7 @@ pub(crate) fn parse_all(arguments: &[String]) -> Result<Vec<IpNet>, String> {
     Ok(nets)
 }
 
-/// Parses an argument. Host bits are probably a typing error, which could name a large part of the internet.
+/// Parses one argument. It refuses host bits, because they are probably a typing error, which could name a large part of the internet.
 pub(crate) fn typed(text: &str) -> Result<Vec<IpNet>, String> {
     match parse_net(text) {
         Some(net) if net != net.trunc() => Err(format!(

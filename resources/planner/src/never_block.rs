@@ -1,4 +1,8 @@
-//! The addresses that blocks leave out: `never-block`, and what a blocked list omits.
+//! Keeps important addresses out of blocks.
+//!
+//! * [`NeverBlock`] plans the command `never-block`, which stores exempt networks in the SafetySettings.
+//! * [`Remainder`] is what is left of a stored block without those networks.
+//! * `Omission` removes addresses from the new content of a list: the exempt networks, and for example those of members.
 
 use std::collections::BTreeSet;
 
@@ -28,11 +32,13 @@ impl NeverBlock {
         if is_trial {
             return Err("never-block cannot be tried, and needs no trial; leave out --confirm".into());
         }
+
         let (mut plan, stored) = (ObjectPlan::default(), settings(source)?);
         let mut next = stored.clone().unwrap_or_else(|| SafetySettings {
             metadata: ObjectMeta::named(SAFETY_SETTINGS),
             ..SafetySettings::default()
         });
+
         let mut nets = next.spec.never_blocked();
         let earlier = BTreeSet::from_iter(nets.clone());
         nets.retain(|net| self.nets.binary_search(net).is_err());
@@ -51,6 +57,7 @@ impl NeverBlock {
                 plan.report(ResultLine::new(ResultAction::EndExemption, text, earlier.contains(net)));
             }
         }
+
         nets.sort_unstable();
         next.spec.never_block = nets.iter().map(net_text).collect();
         if stored.is_some() || !self.removes {
@@ -60,7 +67,7 @@ impl NeverBlock {
     }
 }
 
-/// What the networks that are never blocked mean for a stored object.
+/// What is left of a stored block after the exempt networks are taken out.
 pub enum Remainder {
     /// The object blocks none of them.
     Unaffected,
@@ -68,7 +75,8 @@ pub enum Remainder {
     Nothing,
     /// The block without them.
     Part(Box<AnyResource>),
-    /// A user has blocked this larger network. In parts, `unblock` would not find it, so the user must decide.
+    /// A user has blocked this network, which contains an exempt one. If the block were divided, `unblock` would not find it, so the user
+    /// must decide.
     Conflict(IpNet),
 }
 
@@ -80,6 +88,7 @@ impl Remainder {
         if !nets.iter().any(|net| never.overlaps(net)) {
             return Remainder::Unaffected;
         }
+
         let rest = never.remove_from(nets.clone());
         if let [only] = nets[..]
             && !block.metadata.labels.contains_key(LIST)
@@ -87,6 +96,7 @@ impl Remainder {
             let ends = rest.is_empty() || object.ban().is_some();
             return if ends { Remainder::Nothing } else { Remainder::Conflict(only) };
         }
+
         let mut block = block.clone();
         block.spec.nets = rest.iter().map(net_text).collect();
         Remainder::Part(Box::new(block.into()))
@@ -105,7 +115,8 @@ impl Omission {
         Ok(Omission { nets: NetSet::new(nets), what: "networks that are never blocked" })
     }
 
-    /// A member that has moved to an address of the stored list may be stolen, so that address stays.
+    /// The addresses of the members, except those that the `stored` list has already. A member that has moved to a listed address may be
+    /// stolen, so that address stays blocked.
     pub(crate) fn members(source: &dyn Source, stored: &[IpNet]) -> Result<Omission, PlanError> {
         let addresses = source.member_addresses()?.into_iter().map(IpNet::from).collect();
         let nets = NetSet::new(stored.to_vec()).remove_from(addresses);
@@ -116,7 +127,7 @@ impl Omission {
         Omission { nets: NetSet::private(), what: "private and reserved networks" }
     }
 
-    /// The networks of the open trial count too, because it may be confirmed.
+    /// The networks of `protect --ssh-from`. Those of the open trial count too, because it may be confirmed.
     pub(crate) fn ssh_clients(source: &dyn Source) -> Result<Omission, PlanError> {
         let stored = source.list(Kind::FelixConfiguration, "")?;
         let configurations =

@@ -1,4 +1,7 @@
 //! The clients and servers of `allow` and `deny`: addresses, hosts, lists, labels and DNS names.
+//!
+//! [`Peers`] is the parsed value of a flag such as `--from 10.0.0.0/8,web1`. Only the store can tell whether a name such as `web1` is a
+//! host, a list or a DNS name. So a second step *resolves* the peers into the networks and selectors of a policy (`Resolved`).
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -16,7 +19,7 @@ use crate::source::{PlanError, Source, is_host};
 use crate::text::{command, missing_commas};
 use crate::{list, list_source, nets};
 
-/// Alternatives in one selector, so that it is not too long.
+/// Upper limit for the alternatives in one selector, so that it stays within the limit for its length.
 pub(crate) const SELECTORS_MAX: usize = 8;
 
 /// One end of a rule. A peer needs to match only one entry. Without entries, everybody matches.
@@ -33,14 +36,16 @@ pub struct Peers {
     pub(crate) all: bool,
 }
 
-/// What a name means that is neither a host nor a list.
+/// How to resolve a name that is neither a host nor a list.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Unknown {
+    /// It is an error.
     Refuse,
     /// It is a name in DNS if it has the form of one, and is refused otherwise.
     IsDomain,
+    /// It is a host that no longer exists, as in the removal of a rule.
     IsHost,
-    /// The same for a name without the form of one in DNS.
+    /// It is a name in DNS if it has the form of one, and otherwise a host that no longer exists.
     IsDomainOrHost,
 }
 
@@ -90,12 +95,14 @@ impl Peers {
                     }
                 }
             }
+
             if has_site && !labels.is_empty() {
                 return Err(format!(
                     "{flag} {value}: {} takes only one label; to add other hosts, repeat {flag}",
                     sites::PREFIX
                 ));
             }
+
             labels.sort();
             if let Some([(key, _), _]) = labels.windows(2).find(|pair| pair[0].0 == pair[1].0) {
                 return Err(format!(
@@ -227,7 +234,7 @@ impl Peers {
         })
     }
 
-    /// The same for a caller that knows the names.
+    /// Resolves the peers with a function that knows the meaning of each name.
     pub(crate) fn resolve_with(&self, meanings: Meanings<'_>) -> Result<Resolved, PlanError> {
         let mut resolved = Resolved { nets: self.nets.iter().copied().collect(), ..Resolved::default() };
         for name in &self.names {
@@ -240,6 +247,7 @@ impl Peers {
                 }
             }
         }
+
         for target in &self.sites {
             let hosts =
                 Peers::parse("", std::slice::from_ref(target))?.resolve_with(meanings)?.selectors.pop();
@@ -249,6 +257,7 @@ impl Peers {
             resolved.lists.push(set.selector());
             resolved.sites.push(set);
         }
+
         let selector = |labels: &Vec<(String, String)>| {
             labels.iter().map(|(key, value)| format!("{key} == '{value}'")).collect::<Vec<_>>().join(" && ")
         };
@@ -280,7 +289,7 @@ pub(crate) struct Resolved {
     pub(crate) hosts: Vec<String>,
     /// The DNS names, sorted.
     pub(crate) domains: Vec<String>,
-    /// The sets behind some of the `lists`.
+    /// The network sets for `site-of:`. Their selectors are among the `lists`.
     pub(crate) sites: Vec<SiteSet>,
 }
 

@@ -1,4 +1,8 @@
-//! The changes of one command, the state on which they depend, and what the command says about them.
+//! [`ObjectPlan`], the result of the planner: the objects that one command writes or deletes, the stored versions on which that depends,
+//! and the results and warnings for the user.
+//!
+//! This is not the *plan* of the manual, which says who gains and loses access. The type for that is `Plan`, in the crate
+//! `appliance-protocol`.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +12,7 @@ use appliance_resources::command_result::{DifferenceLine, ResultAction, ResultLi
 use appliance_resources::expiry::Time;
 use appliance_resources::{AnyResource, GlobalNetworkSet, Message, ObjectMeta, ResourceKey};
 
-/// The result of planning. It holds only while each of its objects has the version that was read.
+/// The changes of one command. They may be stored only while each object in `steps` still has the version that the planner has read.
 #[derive(Debug, Default)]
 pub struct ObjectPlan {
     steps: Vec<Step>,
@@ -20,19 +24,20 @@ pub struct ObjectPlan {
     pub results: Vec<ResultLine>,
     /// For `export`: the lines of the rules file.
     pub exported: Vec<String>,
-    /// Why its effect can differ from that.
+    /// Why the real effect can differ from the results.
     pub warnings: Vec<CommandWarning>,
     /// The rules of `allow` and `deny` whose effect the results announce. The node checks that with the evaluator.
     pub stated_rules: Vec<StatedRule>,
-    /// The host whose sockets the new port forwards were compared with.
+    /// The host whose listening sockets the planner has already compared with the new port forwards.
     pub with_known_sockets: Option<String>,
-    /// Those of the warnings that only say that a stored rule stays, by the policy of that rule.
+    /// The warnings that only say that a stored rule stays, by the key of that rule's policy. `--instead-of` drops such a warning if it
+    /// removes the rule.
     pub(crate) of_staying_rules: BTreeMap<ResourceKey, CommandWarning>,
     /// What ends and begins, as commands. It is complete when [`crate::request::Request::plan`] returns.
     pub difference: Vec<DifferenceLine>,
 }
 
-/// What a command says about one of its rules.
+/// A rule whose effect the command announces to the user. The node checks with the evaluator whether the announcement is true.
 #[derive(Clone, Debug)]
 pub enum StatedRule {
     /// The rule decides about its connections.
@@ -55,7 +60,7 @@ pub struct Step {
     pub version: u64,
     /// What happens to it.
     pub operation: Operation,
-    /// The stored object, if that changes. A part of a list lacks its networks, which can be many.
+    /// The stored object, if the step replaces or deletes it. The copy of a part of a list omits the networks, which can be many.
     pub(crate) earlier: Option<AnyResource>,
 }
 
@@ -82,6 +87,7 @@ impl ObjectPlan {
         differs
     }
 
+    /// Records that a stored object is already as the command asks.
     pub(crate) fn keep(&mut self, stored: &AnyResource) {
         self.add(stored.key(), Some(stored), Operation::Keep(manifest(stored.clone())));
     }
@@ -99,6 +105,7 @@ impl ObjectPlan {
         }
     }
 
+    /// Makes the plan valid only while this object is unchanged, or stays absent if `stored` is `None`.
     pub(crate) fn depend_on(&mut self, key: ResourceKey, stored: Option<&AnyResource>) {
         self.add(key, stored, Operation::Read);
     }
@@ -112,8 +119,10 @@ impl ObjectPlan {
         self.merge(Step { key, version: version.unwrap_or(0), operation, earlier });
     }
 
-    /// Rules share their tiers and sites, and hosts their settings. The first step for an object stays, unless it only reads the object.
-    /// If a later write replaced a `Keep`, a command with two versions of one rule would switch between them at each run.
+    /// Adds a step. Several rules or hosts of one command can share an object, such as a tier. Then the first step for it stays, unless
+    /// that only reads the object.
+    ///
+    /// A later write must not replace a `Keep`: a command with two versions of one rule would then switch between them at each run.
     fn merge(&mut self, step: Step) {
         let position = *self.positions.entry(step.key.clone()).or_insert(self.steps.len());
         match self.steps.get_mut(position) {

@@ -137,6 +137,7 @@ impl Ports {
         }
     }
 
+    /// Whether the rule covers this port of this protocol.
     pub(crate) fn has(self, wanted: ProtocolName, port: u16) -> bool {
         match self {
             Ports::Any => true,
@@ -176,6 +177,7 @@ impl fmt::Display for Ports {
     }
 }
 
+/// Parses one item, such as `443/tcp`, `6000-6007`, `https` or `vrrp`. `system` is the content of `/etc/services`.
 fn one(typed: &str, system: &str) -> Result<Ports, Message> {
     let text = &*typed.to_lowercase();
     if let Some(number) = protocol_number(text) {
@@ -184,6 +186,8 @@ fn one(typed: &str, system: &str) -> Result<Ports, Message> {
     if text.starts_with(PROTOCOL_PREFIX) {
         return Err(format!("{text}: the numbers of protocols are from 1 to 255").into());
     }
+
+    // The protocol can stand on either side of the slash.
     let (name, protocol) =
         match text.split_once('/').map(|(one, other)| (one, transport(one), other, transport(other))) {
             _ if parse_net(text).is_some() => {
@@ -197,6 +201,8 @@ fn one(typed: &str, system: &str) -> Result<Ports, Message> {
                 return Err(format!("{text}: the protocol must be tcp, udp or sctp, not {other:?}").into());
             }
         };
+
+    // `usual` is the protocol of a named service, which applies unless the user has given one.
     let (first, last, usual) = match (range(name), name) {
         (Some((first, last)), _) => (first, last, None),
         (None, "any" | "all") if protocol.is_none() => return Ok(Ports::Any),
@@ -214,6 +220,7 @@ fn one(typed: &str, system: &str) -> Result<Ports, Message> {
             service(spelling, protocol, system)?
         }
     };
+
     match (u16::try_from(first), u16::try_from(last)) {
         (Ok(first @ 1..), Ok(last)) if first <= last => {
             Ok(Ports::Range { first, last, protocol: protocol.or(usual) })
@@ -273,7 +280,8 @@ fn in_system<'a>(services: &'a str, name: &str) -> Vec<&'a str> {
     if exact.is_empty() { entries(&|word| word.eq_ignore_ascii_case(name)) } else { exact }
 }
 
-/// The file also has the ports of other protocols, such as AppleTalk's.
+/// Whether a word in `/etc/services` is a valid port of TCP, UDP or SCTP. The file also has the ports of other protocols, such as
+/// AppleTalk's.
 fn is_system_port(text: &str) -> bool {
     let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
 

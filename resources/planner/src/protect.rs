@@ -1,4 +1,9 @@
-//! `protect`, and the protection of a host that joins with a token that asks for one.
+//! Plans `protect`, which closes all ports of a host except those of SSH and the cluster.
+//!
+//! For each host, it writes a HostEndpoint for all interfaces, and a FelixConfiguration whose failsafe ports keep SSH open. All protected
+//! hosts also share two policies. A setting that the command omits keeps its stored value.
+//!
+//! The node also plans these objects without a `protect` command, in [`join`], [`protect_again`] and [`add_ssh_ports`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,16 +59,17 @@ pub struct Protect {
     /// The comments of new rules, by the text of their ports.
     pub(crate) port_comments: BTreeMap<String, String>,
     pub(crate) profiles: Profiles,
-    /// Empty for everybody.
+    /// The clients of SSH. An empty set means everybody, and `None` keeps the stored value.
     pub(crate) ssh_from: Option<BTreeSet<IpNet>>,
-    /// Empty for all interfaces.
+    /// The interfaces of SSH. An empty list means all, and `None` keeps the stored value.
     pub(crate) ssh_on: Option<Vec<String>>,
     pub(crate) ssh_ports: BTreeSet<u16>,
     pub(crate) outgoing: Option<Outgoing>,
     pub(crate) closes_forwarding: Option<bool>,
     pub(crate) guests: Option<Vec<String>>,
     pub(crate) observe: bool,
-    /// A join has no preview and no trial, so it does not close the gaps of an endpoint that an older version has written.
+    /// Whether no user watches, as in a join. There is no preview and no trial then, so an endpoint from an older version does not get the
+    /// stricter settings of this one.
     pub(crate) is_join: bool,
     /// Whether the hosts lose the labels that the request does not have.
     pub(crate) replaces_labels: bool,
@@ -74,6 +80,7 @@ pub struct Protect {
 pub(crate) struct Stored {
     endpoints: Vec<AnyResource>,
     configurations: Vec<FelixConfiguration>,
+    /// Why the cluster cannot enforce interfaces and the settings for guests yet. `None` if it can.
     why_no_interfaces: Option<String>,
 }
 
@@ -94,6 +101,7 @@ impl Protect {
         if facts.hosts.len() * self.allow.len() > RULES_MAX {
             return Err(format!("--allow would write more than {RULES_MAX} rules, one for each host and port; use `allow --to all`").into());
         }
+
         stored.plan_shared(source, &mut plan)?;
         self.warn_of_blocked_clients(source, &mut plan)?;
         for (host, search) in &facts.hosts {
@@ -163,6 +171,7 @@ impl Protect {
         {
             return Err(why.clone().into());
         }
+
         let key = ResourceKey::global(Kind::Node, host);
         let node = source.get(&key)?;
         plan.depend_on(key, node.as_ref());
@@ -193,6 +202,7 @@ impl Protect {
         if let Some(guests) = &self.guests {
             endpoint.spec.guest_bridges.clone_from(guests);
         }
+
         // A `sync` often runs unattended, and must find no difference after an upgrade.
         let is_unattended = self.is_join || self.replaces_labels;
         if stored.why_no_interfaces.is_none() && (old.is_none() || !is_unattended) {
@@ -205,20 +215,24 @@ impl Protect {
                 is_changed,
             )?;
         }
+
         if self.observe && old.is_some_and(|old| !old.is_observed()) {
             plan.warn(
                 WarningReason::OpensMore,
                 format!("{host} is protected now, and --observe opens all its ports"),
             );
         }
+
         // The Node gets only the labels that change at the endpoint, and its labels select the settings.
         let is_new = |(key, value): &(String, String)| {
             old.is_none_or(|old| old.metadata.labels.get(key) != Some(value))
         };
         labels.extend(self.labels.clone().into_iter().filter(is_new));
+
         let own = stored.configuration(host);
         let ssh = self.ssh(host, search, own.map(Ssh::of).unwrap_or_default())?;
         let configuration = protection::configuration(host, &labels, &stored.configurations, &ssh);
+
         let has_new_ports = plan.put(configuration.into(), own.cloned().map(AnyResource::from).as_ref());
         let has_new_endpoint = plan.put(endpoint.into(), old.cloned().map(AnyResource::from).as_ref());
         let action = if self.observe { ResultAction::Observe } else { ResultAction::Protect };
@@ -240,6 +254,7 @@ impl Protect {
         if ssh_on.is_empty() && !self.names_interfaces() {
             return Ok(());
         }
+
         let Some(network) = search.network.clone().or(source.network(host)?) else {
             if ssh_on.is_empty() || *ssh_on == earlier {
                 return Ok(());
@@ -247,6 +262,7 @@ impl Protect {
             let why = format!("{host} does not answer, so its interfaces for --ssh-on are not known");
             return Err(PlanError::Unsafe(why.into()));
         };
+
         let problem = |pattern: &String| match network.why_no_packets(pattern) {
             Some(NoPackets::Absent) => Some(format!("{host} has no interface {pattern}")),
             Some(NoPackets::Renamed(name)) => Some(format!("{pattern} has the name {name} on {host}")),
@@ -254,6 +270,7 @@ impl Protect {
             None if pattern == LOOPBACK => Some("no other machine connects through lo".to_owned()),
             None => None,
         };
+
         let uplinks = Family::ALL.map(|family| network.routing.uplinks(family)).concat();
         for pattern in self.guests.iter().flatten() {
             if let Some(uplink) = uplinks.iter().find(|name| interface::matches(pattern, name)) {
@@ -264,6 +281,7 @@ impl Protect {
                 return Err(PlanError::Unsafe(why.into()));
             }
         }
+
         let mut problems = Vec::new();
         for pattern in ssh_on {
             if let Some(problem) = problem(pattern) {
@@ -281,6 +299,7 @@ impl Protect {
         for problem in problems.into_iter().chain(self.guests.iter().flatten().filter_map(problem)) {
             plan.warn(WarningReason::NoMatch, format!("{problem}, so that name has no effect now"));
         }
+
         let clients =
             self.ssh_from.clone().unwrap_or_else(|| from.iter().filter_map(|net| parse_net(net)).collect());
         if !ssh_on.is_empty() && !clients.is_empty() && !has_route(&network, ssh_on, clients) {
@@ -293,7 +312,8 @@ impl Protect {
         Ok(())
     }
 
-    /// A list leaves out the networks of `--ssh-from` only when it is downloaded, and blocks apply to SSH too.
+    /// Warns if networks of `--ssh-from` are blocked, because blocks apply to SSH too. A blocked list leaves these networks out only at its
+    /// next download.
     pub(crate) fn warn_of_blocked_clients(
         &self,
         source: &dyn Source,
@@ -339,8 +359,10 @@ impl Protect {
         }
     }
 
-    /// The ports are those that the user has named or the host has found, and that of the user's own session. An earlier port
-    /// stays while it is in use, because the host may not recognize its server.
+    /// The new SSH settings of a host.
+    ///
+    /// The ports are those that the user has named or the host has found, and that of the user's own session. An earlier port stays while
+    /// something listens on it, because the host may not recognize its SSH server.
     fn ssh(&self, host: &str, search: &SshSearch, earlier: Ssh) -> Result<Ssh, PlanError> {
         let mut ports = self.ssh_ports.clone();
         if self.searches_ssh() && !search.found.is_empty() {
@@ -390,10 +412,11 @@ pub fn join(
     Ok(plan)
 }
 
-/// Plans what the cluster has lost of the protection that a host has kept.
+/// Writes the protection of a host back into a cluster that has lost it, for example after a restore. `kept` is what the host still
+/// enforces.
 ///
-/// If the cluster still has its endpoint, the labels there stay. Only the settings return without which the host would be more open,
-/// or its SSH server unreachable.
+/// If the cluster still has the host's endpoint, its labels stay. Then only those settings are restored without which the host would be
+/// more open, or its SSH server unreachable.
 pub fn protect_again(
     source: &dyn Source,
     node: Node,
@@ -468,10 +491,12 @@ pub fn add_ssh_ports(
     let (stored, mut plan) = (Stored::read(source)?, ObjectPlan::default());
     let node = source.get(&ResourceKey::global(Kind::Node, host))?;
     let (Some(own), Some(node)) = (stored.configuration(host), node) else { return Ok(plan) };
+
     let mut ssh = Ssh::of(own);
     let room = limit.saturating_sub(ssh.ports.len());
     let new = ports - &ssh.ports;
     ssh.ports.extend(new.into_iter().take(room));
+
     let configuration = protection::configuration(host, &node.meta().labels, &stored.configurations, &ssh);
     plan.put(configuration.into(), Some(&own.clone().into()));
     stored.depend_on_shared_settings(source, &mut plan);
@@ -548,19 +573,13 @@ impl Stored {
         Ok(())
     }
 
-    /// A host gets no failsafe ports of its own if the shared ones have its SSH port, so these must not change meanwhile.
+    /// Makes the plan depend on the FelixConfigurations that are not for a single host. A host gets no failsafe ports of its own if those
+    /// have its SSH port, so they must not change meanwhile.
     fn depend_on_shared_settings(&self, source: &dyn Source, plan: &mut ObjectPlan) {
-        let tried = source
-            .on_trial()
-            .keys()
-            .filter(|key| key.kind == Kind::FelixConfiguration)
-            .map(|key| key.name.as_str());
-        let names = self
-            .configurations
-            .iter()
-            .map(|one| one.metadata.name.as_str())
-            .chain(tried)
-            .chain([DEFAULT_NAME]);
+        let tried = source.on_trial().keys().filter(|key| key.kind == Kind::FelixConfiguration);
+        let stored = self.configurations.iter().map(|one| one.metadata.name.as_str());
+        let names = stored.chain(tried.map(|key| key.name.as_str())).chain([DEFAULT_NAME]);
+
         for name in BTreeSet::from_iter(names.filter(|name| !name.starts_with(NODE_PREFIX))) {
             let stored = self.configurations.iter().find(|one| one.metadata.name == name).cloned();
             plan.depend_on(

@@ -1,6 +1,8 @@
-//! Decides when `protect` makes an endpoint apply to the bridges that its host recognises by facts, and to Calico's pods.
+//! Decides when `protect` adds two annotations that extend the protection of a host. `appliance/bridges` extends it to container bridges
+//! without a well-known name, which the host finds by itself. `appliance/pods` extends it to Calico's pods.
 //!
-//! An older node would ignore these annotations, and its upgrade would then close something. So they wait for all members.
+//! An older node would ignore these annotations, and its upgrade would then close something. So they are added only once the nodes
+//! understand them.
 
 use appliance_resources::HostEndpoint;
 use appliance_resources::kinds::felix_configuration::DEFAULT_INTERFACE_PREFIX;
@@ -8,8 +10,10 @@ use appliance_resources::protection::{BRIDGES, PODS, Scope};
 
 use crate::source::{PlanError, Source};
 
-/// `is_changed` says whether the command writes the endpoint anyway. A repeated `protect` changes nothing on a host without guests
-/// and pods. `prefixes` is the setting `interfacePrefix` of the host.
+/// Adds the annotations to an endpoint that lacks them. `prefixes` is the setting `interfacePrefix` of the host.
+///
+/// `is_changed` says whether the command writes the endpoint anyway. If not, the annotations are added only for a host with guests or pods,
+/// so that a repeated `protect` changes nothing elsewhere.
 pub(crate) fn include(
     source: &dyn Source,
     endpoint: &mut HostEndpoint,
@@ -22,7 +26,7 @@ pub(crate) fn include(
     let has_pods = network.prefix_in_use(prefixes.unwrap_or(DEFAULT_INTERFACE_PREFIX)).is_some();
     let annotations = &mut endpoint.metadata.annotations;
 
-    // An older node reports no found bridge.
+    // A host that reports a found bridge understands the annotation, because an older node reports none.
     let finds_bridges =
         !network.found_bridges().is_empty() || ((is_changed || has_guests) && source.all_find_bridges()?);
     if finds_bridges {

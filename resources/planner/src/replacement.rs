@@ -1,4 +1,7 @@
 //! `--instead-of`: removes one rule and adds another in the same change, so that no packet meets both or neither.
+//!
+//! For example, `allow 443/tcp --instead-of 'allow 80/tcp'` is planned as two commands, a removal and an addition, whose plans are then
+//! joined.
 
 use appliance_resources::Message;
 use appliance_resources::command::{CommandSpec, NatSpec, ReplacedSpec, RuleSpec};
@@ -32,7 +35,8 @@ pub(crate) fn removal(spec: &CommandSpec, replaced: &ReplacedSpec) -> Result<Com
     })
 }
 
-/// Joins two plans for the same state. An object that both have stays as the new rule needs it.
+/// Joins the plans of the removal and of the addition, which were made from the same stored state. An object that both have stays as the
+/// new rule needs it.
 pub(crate) fn plan(mut removal: ObjectPlan, mut added: ObjectPlan) -> Result<ObjectPlan, PlanError> {
     if !removal.is_change() {
         let message = Message::from("nothing was changed, because the rule in --instead-of does not exist; ")
@@ -41,12 +45,14 @@ pub(crate) fn plan(mut removal: ObjectPlan, mut added: ObjectPlan) -> Result<Obj
         return Err(message.into());
     }
 
+    // If the new rule only rewrites the objects of the old one, nothing is reported about the removal.
     if removal.changes().any(|step| !added.decides(&step.key)) {
         added.results.splice(..0, removal.results.drain(..));
     } else {
         removal.warnings.clear();
     }
 
+    // The addition was planned alone, so it may warn that the removed rule stays.
     for step in removal.changes() {
         let outdated = added.of_staying_rules.remove(&step.key);
         added.warnings.retain(|warning| Some(warning) != outdated.as_ref());

@@ -1,7 +1,8 @@
-//! `rollback`, and the undo of the web page: restores the policy of an earlier revision.
+//! Plans `rollback` and `undo`, which restore the policy of an earlier revision.
 //!
-//! It changes the kinds in [`Kind::POLICY`]. It leaves the protection of hosts that joined later, and each object that the remaining
-//! ones need, unless the request names them.
+//! The planner compares three states: the objects of that revision (`past`), the stored ones (`now`), and the result (`after`). The result
+//! begins as the past state of the chosen objects, among the kinds in [`Kind::POLICY`]. Hosts that joined later keep their protection, and
+//! objects that the result still needs, such as the tier of `deny`, stay unless the request names them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -72,8 +73,8 @@ impl Rollback {
         }
     }
 
-    /// The objects whose past is needed, or `None` for all. The history may lack old versions of large objects.
-    /// `undone` is [`Past::undone`].
+    /// The objects whose old versions the node must read from the history, or `None` for all. It asks for no more than it needs, because
+    /// the history may lack old versions of large objects. `undone` is [`Past::undone`].
     pub fn keys(&self, undone: &[ResourceKey]) -> Option<BTreeSet<ResourceKey>> {
         let named = self.chosen(undone)?;
         let mut keys = named.clone();
@@ -95,6 +96,7 @@ impl Rollback {
         let configurations = with_ssh_ports(&later, &states);
         states.after.extend(by_key(&configurations));
         self.add_changes(&states, &mut plan);
+
         let count = plan.changes().count();
         if facts.is_trial && count > OBJECTS_MAX {
             return Err(format!(
@@ -102,6 +104,7 @@ impl Rollback {
                  trial with --now; nothing was changed"
             ).into());
         }
+
         self.warn_of_later_changes(&mut plan);
         if !source.on_trial().is_empty() {
             plan.warn(
@@ -142,20 +145,24 @@ impl Rollback {
         Ok(stored)
     }
 
+    /// Builds the three states. `after` has the past version of each chosen object, and the present version of the others.
     fn states<'a>(&self, stored: &'a [AnyResource], history: &'a Past) -> Result<States<'a>, String> {
         let mut past = by_key(&history.objects);
         let mut now = by_key(stored);
 
-        // All rules for a site share its set, also later ones and those on trial. Without a rule, it has no effect.
+        // The network set of a `site-of:` stays even if it is newer than the revision. Later rules and those on trial share it, and without
+        // a rule it has no effect.
         now.retain(|key, object| {
             !object.meta().labels.contains_key(SITES) || past.contains_key(key) || self.names(key)
         });
         let Some(keys) = &self.chosen(&history.undone) else {
-            // A set that an edit has turned into something else keeps the name of a ban.
+            // Bans are not restored. The exception is a set that still has the name of a ban, although an edit has turned it into something
+            // else.
             now.retain(|_, object| object.ban().is_none());
             past.retain(|key, _| !key.names_ban() || now.contains_key(key));
             return Ok(States { after: past.clone(), past, now });
         };
+
         let mut after = now.clone();
         for key in keys {
             if self.names(key) && !past.contains_key(key) && !now.contains_key(key) {
@@ -173,7 +180,7 @@ impl Rollback {
         Ok(States { past, now, after })
     }
 
-    /// An undo restores whole objects.
+    /// Warns if an undo also takes back later changes, because it restores whole objects.
     fn warn_of_later_changes(&self, plan: &mut ObjectPlan) {
         let Some(undone) = self.undone() else { return };
         let name = |step: &Step| step.earlier.as_ref().map_or_else(|| step.key.to_string(), as_command::name);
@@ -185,6 +192,7 @@ impl Rollback {
         }
     }
 
+    /// Whether the user has named this object with `--only`.
     fn names(&self, key: &ResourceKey) -> bool {
         matches!(&self.scope, Scope::Only(keys) if keys.contains(key))
     }
@@ -232,6 +240,7 @@ impl Rollback {
                 needed.push(tier);
             }
         }
+
         for key in protection::policies().map(|policy| policy.key()) {
             // If a state has protected hosts without the policy, a user has deleted it on purpose.
             let basis = if matches!(self.scope, Scope::All) { &states.past } else { &states.now };
@@ -245,6 +254,7 @@ impl Rollback {
                 plan.depends_on_endpoints = true;
             }
         }
+
         for key in needed {
             if let Some(object) = states.now.get(&key).or(states.past.get(&key)) {
                 states.after.entry(key).or_insert(object);
@@ -252,6 +262,7 @@ impl Rollback {
         }
     }
 
+    /// Plans the writes and deletions that turn `now` into `after`.
     fn add_changes(&self, States { now, after, .. }: &States<'_>, plan: &mut ObjectPlan) {
         let mut used = BTreeSet::new();
         for (key, object) in in_order(after) {
@@ -271,6 +282,7 @@ impl Rollback {
                 }
             }
         }
+
         // Policies go before their tiers.
         for (key, stored) in in_order(now).rev().filter(|(key, _)| !after.contains_key(key)) {
             plan.delete(stored);
@@ -289,6 +301,7 @@ impl Rollback {
                 plan.warn(WarningReason::OpensMore, message);
             }
         }
+
         for key in used {
             plan.depend_on(key.clone(), now.get(&key).copied());
         }
@@ -300,7 +313,7 @@ pub fn reason(revision: u64, is_undo: bool) -> String {
     if is_undo { format!("undo revision {revision}") } else { format!("rollback to revision {revision}") }
 }
 
-/// A login during a trial does not show that a host is more open.
+/// Warns if a restored object opens a host. A trial would not reveal that, because the user's login still works.
 fn warn_of_opening(now: &AnyResource, restored: &AnyResource, plan: &mut ObjectPlan) {
     let is_observed = |object| as_endpoint(object).is_some_and(HostEndpoint::is_observed);
     if is_observed(restored) && !is_observed(now) {
@@ -318,7 +331,8 @@ fn warn_of_opening(now: &AnyResource, restored: &AnyResource, plan: &mut ObjectP
     }
 }
 
-/// The configurations of the hosts that stay protected. Their SSH ports may be in a shared one that the rollback changes.
+/// New FelixConfigurations for the hosts that keep their protection. Their SSH ports may be in a shared configuration that the rollback
+/// changes, and must stay open.
 fn with_ssh_ports(hosts: &[&HostEndpoint], States { now, after, .. }: &States<'_>) -> Vec<AnyResource> {
     let shared = |objects: &Objects<'_>| -> Vec<_> {
         let all = objects.values().copied().filter_map(as_configuration);
@@ -328,6 +342,7 @@ fn with_ssh_ports(hosts: &[&HostEndpoint], States { now, after, .. }: &States<'_
     if restored.iter().map(|one| &one.spec).eq(shared(now).iter().map(|one| &one.spec)) {
         return Vec::new();
     }
+
     let of_host = |endpoint: &&HostEndpoint| {
         let host = &endpoint.spec.node;
         let own = as_configuration(after.get(&protection::configuration_key(host))?)?;

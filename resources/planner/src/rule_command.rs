@@ -1,4 +1,5 @@
-//! A rule as data, and the flag for each of its fields.
+//! [`RuleCommand`] is an `allow`, `deny`, `port-forward` or `masquerade` as data. This file turns it into the words of a command line, with
+//! one flag for each field.
 //!
 //! The names of stored rules contain a hash of these words, so the spelling and the order of the existing flags must never change.
 
@@ -62,7 +63,8 @@ impl RuleCommand {
         words
     }
 
-    /// The words for values that nobody has checked. Each follows the `=` of its flag or the word `--`, so it cannot become a flag.
+    /// The arguments for starting `ctl` as a process, with values that nobody has checked. Each value follows the `=` of its flag or the
+    /// word `--`, so it cannot be taken for a flag.
     pub fn to_process_arguments(&self) -> Vec<String> {
         let (verb, ports, flags) = self.parts();
         let mut words = vec![verb.to_owned()];
@@ -160,7 +162,7 @@ pub(crate) fn flag_words(fields: RuleSpec) -> Vec<String> {
     RuleCommand::Allow(fields).to_words().split_off(1)
 }
 
-/// The pattern has no `..`, so that a new field does not compile without its flag.
+/// The flags of `allow` and `deny`. The pattern has no `..`, so that a new field does not compile without its flag.
 fn rule_flags(rule: &RuleSpec) -> Flags<'_> {
     let RuleSpec {
         ports: _,

@@ -1,4 +1,7 @@
-//! Recognises new content of a list that is probably the result of an accident.
+//! Detects a *sharp change* of a list of addresses, which suggests that its download is broken: the list loses more than half of its
+//! entries, covers far more addresses, or gains a very wide network.
+//!
+//! Each function returns the reason as the rest of a sentence that begins with "the list NAME".
 
 use appliance_resources::address::{ByFamily, Family};
 use ipnet::IpNet;
@@ -8,7 +11,7 @@ use crate::nets::{NetSet, is_very_wide};
 /// A list can grow by this factor in one download.
 const GROWTH_FACTOR_MAX: u128 = 2;
 
-/// A short list can also gain so many addresses: those of a /20, and of a /44.
+/// The number of addresses that a list may gain in addition, so that a short list can grow: a /20 for IPv4, and a /44 for IPv6.
 const IPV4_GROWTH_MAX: u128 = 1 << (32 - 20);
 const IPV6_GROWTH_MAX: u128 = 1 << (128 - 44);
 

@@ -1,4 +1,7 @@
-//! `site-of:` in a rule, and the warning for a rule that names a host behind NAT without it.
+//! Plans `site-of:` in a rule, and warns of a rule that names a host behind NAT without it.
+//!
+//! Other hosts see a host behind NAT at the address of its router. So `allow 443/tcp --from site-of:shop1` admits that address, and with it
+//! the whole *site* behind the router.
 //!
 //! The rule selects a network set with the addresses at which the cluster sees some hosts. The leader keeps the set up to date.
 
@@ -31,6 +34,7 @@ impl SiteSet {
         format!("{SITES} == '{}'", self.name())
     }
 
+    /// Plans the set with the present addresses of the sites, unless the plan has it already.
     pub(crate) fn plan(&self, source: &dyn Source, plan: &mut ObjectPlan) -> Result<(), PlanError> {
         let key = ResourceKey::global(Kind::GlobalNetworkSet, self.name());
         if plan.decides(&key) {
@@ -77,9 +81,9 @@ impl SiteSet {
     }
 }
 
-/// Gives such a set the present addresses of its sites. Returns whether it had others.
+/// Updates the addresses in the network set of a `site-of:`. Returns whether they have changed. Other objects stay as they are.
 pub fn refresh(source: &dyn Source, object: &mut AnyResource) -> Result<bool, PlanError> {
-    // A block of these addresses would pass no guard.
+    // A set that is also a block is not updated, because no guard would check the newly blocked addresses.
     let is_block = object.block().is_some();
     let AnyResource::GlobalNetworkSet(set) = object else { return Ok(false) };
     let (Some(hosts), false) = (set.metadata.annotations.get(SITES_OF), is_block) else { return Ok(false) };
@@ -89,7 +93,7 @@ pub fn refresh(source: &dyn Source, object: &mut AnyResource) -> Result<bool, Pl
     Ok(is_changed)
 }
 
-/// Warns of the hosts at the other end of a rule whose addresses mean something else to one of the `enforcing` hosts.
+/// Warns of the `named` hosts that one of the `enforcing` hosts does not see at their own addresses, because of NAT or a proxy.
 pub(crate) fn warn_of_nat(
     source: &dyn Source,
     named: &BTreeSet<&String>,

@@ -1,4 +1,5 @@
-//! What the planner reads.
+//! [`Source`] is the planner's read-only view of the cluster: the stored objects, the open trial, and what the hosts have reported. The
+//! node implements it with its store, and `ctl` with requests to the API. [`PlanError`] says why a command has no plan.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -67,7 +68,7 @@ pub trait Source {
         self.bans(&|net| net.contains(&address), usize::MAX)
     }
 
-    /// The wanted bans that [`Source::list`] omits, up to a number.
+    /// Up to `limit` bans whose network `is_wanted`, from those that [`Source::list`] omits. A ban is a block that a program owns.
     fn bans(&self, is_wanted: &dyn Fn(&IpNet) -> bool, limit: usize) -> Result<Vec<AnyResource>, PlanError>;
 
     /// The changes of the open trial. `None` is a deletion.
@@ -82,7 +83,7 @@ pub trait Source {
     /// Why the cluster cannot enforce interfaces in rules and the settings for guests and forwarding yet. `None` if it can.
     fn why_no_interfaces(&self) -> Result<Option<String>, PlanError>;
 
-    /// Whether all members recognise bridges by facts.
+    /// Whether all members can recognise container bridges that have no well-known name.
     fn all_find_bridges(&self) -> Result<bool, PlanError> {
         Ok(false)
     }
@@ -113,7 +114,7 @@ pub trait Source {
 pub(crate) fn in_force(source: &dyn Source, kind: Kind, labels: &str) -> Result<Vec<AnyResource>, PlanError> {
     let mut objects = source.list(kind, labels)?;
     objects.retain(|object| !source.on_trial().contains_key(&object.key()));
-    // The selector only saves work, so the caller must check the labels of these.
+    // The objects of the trial are not filtered by `labels`, so the caller must check their labels.
     objects.extend(source.on_trial().values().flatten().filter(|object| object.kind() == kind).cloned());
     Ok(objects)
 }

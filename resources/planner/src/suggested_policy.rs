@@ -1,6 +1,7 @@
 //! `suggest --enforce`: stores a suggested policy as the rules of `allow`, and ends the observation of its hosts.
 //!
-//! `--remove`, `export` and `sync` know only such rules. So the policy itself is stored only for what no command expresses.
+//! `--remove`, `export` and `sync` work only with the rules of commands. So each suggested rule becomes an `allow` if possible, and only
+//! the remaining rules are stored as a policy.
 
 use appliance_resources::blocks::LIST;
 use appliance_resources::command::{CommandSpec, WarningReason};

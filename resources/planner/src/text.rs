@@ -1,4 +1,4 @@
-//! Parts of names and messages.
+//! Helpers for the texts of the planner: commands that are quoted for the shell, durations, and the readable part of an object's name.
 
 use std::collections::BTreeSet;
 
@@ -50,7 +50,8 @@ pub fn duration(seconds: u64) -> String {
     format!("{seconds}s")
 }
 
-/// A text as a part of a name. If that loses something, the name needs a hash too.
+/// Turns a text into a part of an object's name: `allow 443/tcp` becomes `allow-443-tcp`. Different texts can give the same result, so a
+/// unique name needs a hash too.
 pub fn slug(text: &str) -> String {
     /// The whole name should fit into a table.
     const CHARACTERS_MAX: usize = 44;

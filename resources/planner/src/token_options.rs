@@ -1,4 +1,5 @@
-//! The protection in a join token, as the flags that `token create` and `protect` share.
+//! Formats the protection in a join token as flags, such as `--allow 443/tcp --ssh-from 10.0.0.0/8`. `token create` and `protect` share
+//! these flags.
 
 use appliance_resources::command::ProtectSpec;
 

@@ -1,4 +1,5 @@
-//! `unprotect`.
+//! Plans `unprotect`, which opens all ports of hosts again. It deletes their endpoints, and the failsafe ports that `protect` has added.
+//! The rules of `allow` and `deny` stay.
 
 use std::collections::BTreeSet;
 
@@ -10,11 +11,13 @@ use crate::plan::ObjectPlan;
 use crate::source::{PlanError, Source, as_configuration, as_endpoint};
 use crate::text::command;
 
+/// Plans the hosts. If no protected host remains, it also deletes the policies that protected hosts share.
 pub(crate) fn plan(hosts: &BTreeSet<String>, source: &dyn Source) -> Result<ObjectPlan, PlanError> {
     let mut plan = ObjectPlan::default();
     for host in hosts {
         plan_host(host, source, &mut plan)?;
     }
+
     let stored = source.list(Kind::HostEndpoint, "")?;
     let mut others_stay = false;
     for endpoint in stored.iter().chain(source.on_trial().values().flatten()).filter_map(as_endpoint) {
@@ -59,6 +62,7 @@ fn plan_host(host: &str, source: &dyn Source, plan: &mut ObjectPlan) -> Result<(
         plan.report(ResultLine::new(ResultAction::Unprotect, host, false));
         return Ok(());
     };
+
     plan.delete(&endpoint.clone().into());
     if let Some(stored) = source.get(&protection::configuration_key(host))? {
         if let Some(rest) = as_configuration(&stored).cloned().and_then(protection::without_protection) {
@@ -68,6 +72,7 @@ fn plan_host(host: &str, source: &dyn Source, plan: &mut ObjectPlan) -> Result<(
         }
     }
     plan.report(ResultLine::new(ResultAction::Unprotect, host, true));
+
     if !endpoint.spec.guest_bridges.is_empty() {
         let protect = command(["protect", host, "--guests", &endpoint.spec.guest_bridges.join(",")]);
         plan.warn(
@@ -81,7 +86,8 @@ fn plan_host(host: &str, source: &dyn Source, plan: &mut ObjectPlan) -> Result<(
     Ok(())
 }
 
-/// The next protection takes the labels of the Node, which an operator cannot write.
+/// Warns of the labels that only the deleted endpoint has. The next `protect` starts with the labels of the Node, which the role of an
+/// operator cannot write.
 fn warn_of_lost_labels(endpoint: &HostEndpoint, node: &AnyResource, plan: &mut ObjectPlan) {
     for (key, value) in &endpoint.metadata.labels {
         if protection::check_label(key, value).is_ok() && node.meta().labels.get(key) != Some(value) {

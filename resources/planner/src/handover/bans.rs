@@ -1,4 +1,7 @@
-//! Turns the bans of a host into ordinary blocks, because a ban always applies to all hosts.
+//! Converts the bans of a host that joins with `--keep-rules` into ordinary blocks.
+//!
+//! A ban is a block that a program such as fail2ban owns. It always applies to all hosts, whereas `limit.rs` can limit an ordinary block to
+//! the joining host.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +13,8 @@ use appliance_resources::{AnyResource, GlobalNetworkSet, GlobalNetworkSetSpec, O
 
 use crate::list::{PART_ENTRIES, Purpose, part_key};
 
-/// Up to this number, each ban keeps its object, so that its owner can end it. More objects would slow down every command.
+/// Up to this number of bans, each keeps an object of its own, so that its owner can end it. With more, all of them go into lists, because
+/// so many objects would slow down every command.
 const SINGLE_BANS_MAX: usize = 2_000;
 
 /// Returns one block for each ban, or one list for each time at which bans end.

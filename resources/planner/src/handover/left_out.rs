@@ -1,4 +1,7 @@
-//! Names the parts of a token that do not apply to a host, because the host brings settings, rules or endpoints of its own.
+//! Tells the user of `join --keep-rules` which options of the join token have no effect.
+//!
+//! A token can protect the joining host, for example with `--ssh-from`. If the host brings a setting, a rule or an endpoint of its own,
+//! that wins. Each message names one such conflict, and the command that applies the token's option after all.
 
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::protection::{self, Outgoing, Ssh, is_own_endpoint};
@@ -44,6 +47,7 @@ pub(super) fn describe(
     Ok(sentences)
 }
 
+/// The messages for the token's SSH ports, `--ssh-from` and `--ssh-on`. `merged` is what the host has after the handover.
 fn of_ssh(host: &str, of_token: &Ssh, merged: &Ssh) -> Vec<Message> {
     let mut sentences = Vec::new();
 
@@ -69,7 +73,8 @@ fn of_ssh(host: &str, of_token: &Ssh, merged: &Ssh) -> Vec<Message> {
     sentences
 }
 
-/// The limits of SSH are failsafe ports, so a rule admits its clients in spite of them.
+/// The message for an `allow` of the host that opens SSH wider than the token does. The token's limits only narrow the failsafe ports, so a
+/// rule still admits its clients.
 fn of_ssh_rule(host: &str, rule: &RuleId, of_token: &Ssh, merged: &Ssh) -> Option<Message> {
     let has_ssh = merged.ports.iter().any(|port| rule.ports.has(ProtocolName::Tcp, *port));
     if rule.action != Action::Allow || !has_ssh {
@@ -86,6 +91,7 @@ fn of_ssh_rule(host: &str, rule: &RuleId, of_token: &Ssh, merged: &Ssh) -> Optio
     Some(kept_rule(host, rule, &format!("opens SSH in spite of the token's {flag}")))
 }
 
+/// The messages for the token's `--label`, `--outgoing`, `--forward` and `--guests`.
 fn of_settings(host: &str, of_token: &Settings, merged: &Settings) -> Vec<Message> {
     let mut sentences = Vec::new();
     for (key, value) in &of_token.labels {
@@ -106,7 +112,8 @@ fn of_settings(host: &str, of_token: &Settings, merged: &Settings) -> Vec<Messag
     sentences
 }
 
-/// An interface has only one endpoint. Of two endpoints for all interfaces, the one whose name sorts first applies.
+/// The message for an endpoint that the host brings from YAML. An interface has only one endpoint, and of two endpoints for all interfaces,
+/// the one whose name sorts first applies.
 fn of_endpoint(host: &str, own: &HostEndpoint, protected: &HostEndpoint) -> Message {
     let name = &own.metadata.name;
     if own.spec.interface_name == ANY_INTERFACE && protected.metadata.name < *name {
@@ -123,7 +130,7 @@ fn of_endpoint(host: &str, own: &HostEndpoint, protected: &HostEndpoint) -> Mess
     Message::from(text).then(command(["delete", "hostendpoint", name]))
 }
 
-/// A `deny` of the host wins over the rules of `--allow`.
+/// The messages for each `deny` of the host that wins over a port in the token's `--allow`.
 fn of_allowed_ports(source: &dyn Source, host: &str, rules: &[RuleId]) -> Result<Vec<Message>, PlanError> {
     let denies = Vec::from_iter(rules.iter().filter(|rule| rule.action == Action::Deny));
     if denies.is_empty() {

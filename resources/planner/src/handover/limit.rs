@@ -1,4 +1,5 @@
-//! Rewrites the objects of a single host so that they mean the same in any cluster, and nothing to the other hosts there.
+//! The first half of `join --keep-rules`: rewrites the objects of a single host so that they keep their effect on that host in any cluster,
+//! and have no effect on the other hosts there. For example, `allow 443/tcp --to all` becomes `allow 443/tcp --to web1`.
 //!
 //! Each selector is replaced by the endpoints and sets that it matches at present. The user's labels stay behind, because the rules
 //! of the cluster could match them. A command stays a command, and other objects get names that the cluster does not have.
@@ -51,7 +52,7 @@ pub struct SingleHost<'a> {
     pub bans: &'a [(String, Ban)],
 }
 
-/// Something that a selector can match, with its new name.
+/// Something that a selector can match, with its name in the new cluster: the protected host, an endpoint from YAML, or a list.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Target {
     Host(String),
@@ -66,6 +67,7 @@ enum Obstacle {
     NotLimitable,
 }
 
+/// Rewrites the objects one by one, and collects the results in `limited`.
 struct Limiter<'a> {
     host: &'a SingleHost<'a>,
     /// The targets with their old labels.
@@ -112,6 +114,7 @@ impl SingleHost<'_> {
         targets
     }
 
+    /// The note about the user's labels of the host, which are not handed over.
     fn left_labels(&self) -> Option<LeftBehind> {
         let mut labels = self.labels();
         labels.retain(|key, _| key != HOST && !SETTINGS.contains(&key.as_str()));
@@ -129,7 +132,10 @@ impl SingleHost<'_> {
         Some(LeftBehind { key: None, description })
     }
 
-    /// Whether the new names, or objects that all hosts share, can take a decision away from the objects of this host.
+    /// Whether the verdicts on this host may change in the new cluster although all objects are handed over.
+    ///
+    /// That can happen if the host has an endpoint from YAML, or has changed the policies that protected hosts share. It can also happen if
+    /// policies with the same order have different actions, because they are sorted by name, and get new names.
     fn depends_on_cluster(&self) -> bool {
         let has_yaml_endpoint = self.endpoints().any(|endpoint| !is_own_endpoint(endpoint));
         let has_shared_policies =
@@ -150,7 +156,8 @@ impl SingleHost<'_> {
         })
     }
 
-    /// All settings of the host in one object. With the failsafe ports of the cluster, the host could be open or unreachable.
+    /// Merges all FelixConfigurations that apply to the host into one object for it alone. A host with endpoints also takes its failsafe
+    /// ports along, because those of the new cluster could leave it open or unreachable.
     fn configuration(&self) -> Option<AnyResource> {
         let merged =
             for_node(self.old_name, &self.node_labels(), self.objects.iter().filter_map(as_configuration));
@@ -172,7 +179,8 @@ impl SingleHost<'_> {
         )
     }
 
-    /// The labels of the protected host. An unprotected one can have rules that wait for its protection.
+    /// The labels of the host's protected endpoint. An unprotected host gets those that `protect` would write, because it can have rules
+    /// that wait for its protection.
     fn labels(&self) -> Labels {
         match self.endpoints().find(|endpoint| is_own_endpoint(endpoint)) {
             Some(endpoint) => self.labels_of(endpoint),
@@ -214,7 +222,7 @@ impl SingleHost<'_> {
         }
     }
 
-    /// The tiers that every cluster has keep their names.
+    /// The new name of a tier. The tiers that every cluster has keep their names.
     fn tier(&self, name: &str) -> String {
         let is_common = name == DEFAULT_TIER
             || is_tier_of_commands(name)
@@ -223,6 +231,7 @@ impl SingleHost<'_> {
         if is_common { name.to_owned() } else { self.rename(name) }
     }
 
+    /// A name that is unique in the new cluster: the old name, the name of the host, and a hash.
     fn rename(&self, name: &str) -> String {
         // Clones of one disk have the same cluster id, and a slug cuts off the end of a long name.
         let hash = short_hash(&format!("{name} {} {}", self.new_name, self.cluster));
@@ -281,6 +290,7 @@ impl Limiter<'_> {
         self.limited.get(&command.key()).is_none_or(has_same_spec).then_some(command)
     }
 
+    /// Rewrites the policy of an `allow` or a `deny` as the same command for this host alone.
     fn as_rule(&self, policy: &AnyResource) -> Option<AnyResource> {
         let name = self.host.new_name;
         let mut id = RuleId::of_unedited(policy)?;
@@ -318,7 +328,8 @@ impl Limiter<'_> {
         Some(GlobalNetworkPolicy { metadata, spec }.into())
     }
 
-    /// `None` if no command can name what these peers match. Above all, nobody must not turn into everybody.
+    /// Rewrites one end of a command so that it names only the host and the renamed lists. `None` if no command can express the result. In
+    /// particular, an end that matches nobody must not become an empty one, which would match everybody.
     fn peers(&self, old: &Peers, resolved: &Resolved) -> Option<Peers> {
         let names = resolved.domains.iter().cloned().collect();
         let mut peers = Peers { nets: old.nets.clone(), names, ..Peers::default() };
@@ -332,6 +343,7 @@ impl Limiter<'_> {
         (peers.is_anywhere() == old.is_anywhere()).then_some(peers)
     }
 
+    /// Rewrites an object that cannot stay a command: it gets a unique name, loses its labels, and selects only this host's objects.
     fn renamed(&mut self, object: &AnyResource) -> Result<AnyResource, Obstacle> {
         let host = self.host;
         let old = object.meta();
@@ -434,6 +446,7 @@ impl Limiter<'_> {
         Ok(())
     }
 
+    /// Whether this is a NatPolicy that selects the host.
     fn has_nat(&self, object: &AnyResource) -> bool {
         let AnyResource::NatPolicy(nat) = object else { return false };
         let endpoint = self.host.find(&protection::endpoint_key(self.host.old_name));
@@ -455,12 +468,8 @@ impl Limiter<'_> {
     fn matching(&self, selector: &str) -> Result<BTreeSet<&Target>, Obstacle> {
         let selector: Selector = selector.parse().map_err(|_| Obstacle::NotLimitable)?;
 
-        Ok(self
-            .targets
-            .iter()
-            .filter(|(_, labels)| selector.matches(labels))
-            .map(|(target, _)| target)
-            .collect())
+        let matching = self.targets.iter().filter(|(_, labels)| selector.matches(labels));
+        Ok(matching.map(|(target, _)| target).collect())
     }
 }
 

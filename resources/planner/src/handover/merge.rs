@@ -1,6 +1,8 @@
-//! Plans the writes of a handover in the new cluster. It never changes an object that other hosts use.
+//! The second half of `join --keep-rules`: plans how the objects that a host brings along are written into its new cluster. It never
+//! changes an object that other hosts use.
 //!
-//! The token of the join may have protected the host already. Its limits apply where the host has none of its own.
+//! The token of the join may have protected the host already. Then the host's own settings win, and the token's limits, such as
+//! `--ssh-from`, apply only where the host has none. In this file, `own` is an object of the host, and `stored` the one in the cluster.
 
 use appliance_resources::blocks::only_host;
 use appliance_resources::protection::{
@@ -60,7 +62,7 @@ pub fn plan(source: &dyn Source, host: &str, objects: &[AnyResource]) -> Result<
     Ok(plan)
 }
 
-/// One sentence for each part of the token that does not apply after the [`plan`], with the command that applies it.
+/// One message for each option of the token that has no effect after the [`plan`], with the command that applies it.
 pub fn overruled(
     source: &dyn Source,
     host: &str,
@@ -125,7 +127,8 @@ fn check_lists(source: &dyn Source, objects: &[AnyResource]) -> Result<(), PlanE
     Ok(())
 }
 
-/// If the cluster has changed or deleted a policy that its protected hosts share, the host gets a copy for itself.
+/// The object to write for a policy that all protected hosts share. If the cluster has changed or deleted that policy, the host gets a copy
+/// for itself.
 fn shared_policy(
     source: &dyn Source,
     host: &str,
@@ -189,7 +192,7 @@ fn endpoint(
     Ok(endpoint)
 }
 
-/// The settings of the host replace those that the cluster has for it, and the others stay.
+/// Merges the host's FelixConfiguration with the one that the cluster has for it. The settings of the host win, and the others stay.
 fn configuration(
     source: &dyn Source,
     host: &str,

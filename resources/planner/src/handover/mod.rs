@@ -13,7 +13,7 @@ use appliance_resources::{AnyResource, ResourceKey};
 
 use crate::as_command::{self, Change, Line, is_shared};
 
-/// The lines of one list in a message. A host can have thousands of blocks.
+/// Upper limit for the lines of one listing in a message, because a host can have thousands of blocks.
 const LINES_MAX: usize = 60;
 
 /// The objects of a host, divided into those that it can bring along and the others.

@@ -1,9 +1,17 @@
-//! The output of `ipset save`.
+//! Reads the addresses of a list from the output of `ipset save`:
+//!
+//! ```text
+//! create blocked hash:net family inet
+//! add blocked 203.0.113.0/24
+//! ```
+//!
+//! The file may have one set for each IP version. What a list cannot express, such as `nomatch`, is an error.
 
 use std::collections::BTreeMap;
 
 use super::record::{Collector, FileError, no_entry};
 
+/// Whether the first line that is no comment is a command of ipset.
 pub(super) fn is_saved_set(text: &str) -> bool {
     let first = text.lines().map(str::trim).find(|line| !line.is_empty() && !line.starts_with('#'));
     first.is_some_and(|line| ["create ", "add ", "flush "].iter().any(|verb| line.starts_with(verb)))
@@ -17,12 +25,12 @@ pub(super) fn read(text: &str, collector: &mut Collector) -> Result<(), FileErro
     Ok(())
 }
 
-/// No command of ipset has more words before its comment.
+/// Upper limit for the words that are read from a line. No command of ipset has more before its comment.
 const WORDS_MAX: usize = 32;
 
 #[derive(Default)]
 struct Sets<'a> {
-    /// The option `netmask` by set. Such a set prints its networks without a length.
+    /// The value of the option `netmask` or `bitmask` of each set that has one. Such a set prints its networks without a prefix length.
     lengths: BTreeMap<&'a str, &'a str>,
     /// The set with the IPv4 entries.
     ipv4: Option<&'a str>,

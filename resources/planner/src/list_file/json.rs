@@ -1,5 +1,8 @@
-//! One JSON document, or one in each line. Each provider has its own names for the fields, so every address counts, unless the
-//! fields of an object describe one entry together.
+//! Reads the addresses of a list from JSON: one document, or one in each line.
+//!
+//! Each provider has its own field names, so the reader walks the whole document, and takes every string that is an address, a network or a
+//! range. Some fields of an object describe one entry together, as in `{"start": "10.0.0.1", "end": "10.0.0.9"}` or
+//! `{"ip": "10.0.0.0", "length": 8}`. These form a *record*, which `record.rs` turns into networks.
 
 use serde::de::IgnoredAny;
 use serde_json::{Deserializer, Map, Value};
@@ -8,7 +11,7 @@ use super::record::{Collector, Field, FileError, is_dotted, is_length, no_entry}
 use super::role::Role;
 use crate::nets::entry;
 
-/// A reason to refuse a document, and a text by which its line is found.
+/// Why a document is refused. Parsed JSON has no line numbers, so the line is found by searching for the text `near`.
 struct Refusal<'a> {
     near: &'a str,
     why: String,
@@ -45,10 +48,12 @@ fn read_document(
     if is_error(&document) {
         return Err(FileError::at(line, "is the error message of a server, and no list".to_owned()));
     }
+
     if let Err(Refusal { near, why }) = read_value("", &document, is_row, collector) {
         let offset = text.find(&format!("\"{near}\"")).unwrap_or(0);
         return Err(FileError::at(line + line_ends(&text[..offset]), why));
     }
+
     // Spamhaus ends its files with such a line.
     if collector.count() == before && document["type"] != "metadata" {
         return Err(FileError::at(line, "has no address".to_owned()));
@@ -56,7 +61,8 @@ fn read_document(
     Ok(())
 }
 
-/// An error message often has the address of the client.
+/// Whether the document is the error message of a server. It must not be read as a list, because it often contains the address of the
+/// client.
 fn is_error(document: &Value) -> bool {
     let is_set = |value: &Value| match value {
         Value::Null => false,
@@ -72,7 +78,8 @@ fn is_error(document: &Value) -> bool {
         || matches!(document["status"].as_str(), Some("error" | "fail"))
 }
 
-/// `is_row` is whether the value is one of several, so that an array can be the row of a table.
+/// Collects the entries in the value of the field `name`. `is_row` says whether the value is one of several, so that an array of two
+/// addresses can be the two ends of a range.
 fn read_value<'a>(
     name: &str,
     value: &'a Value,
@@ -105,6 +112,7 @@ fn read_object<'a>(object: &'a Map<String, Value>, collector: &mut Collector) ->
             let why = "has an address as the name of a field; select the addresses with jq".to_owned();
             return Err(Refusal { near: name, why });
         }
+
         let role = Role::of(name);
         match value {
             Value::Number(number) if matches!(role, Role::Length | Role::Prefix) => {
@@ -128,13 +136,15 @@ fn read_object<'a>(object: &'a Map<String, Value>, collector: &mut Collector) ->
             }
         }
     }
+
     if belong_together(&fields) || (length.is_some() && !fields.is_empty()) {
         return add_record(&fields, length.as_deref(), collector);
     }
     fields.iter().try_for_each(|field| add_record(&[*field], None, collector))
 }
 
-/// Several networks, or one address of each IP version, are separate entries.
+/// Whether the fields of an object describe one entry together. That is assumed if one is a single address, and another has the same IP
+/// version. Several networks, or one address of each IP version, are separate entries.
 fn belong_together(fields: &[Field<'_>]) -> bool {
     let ipv6 = fields.iter().filter(|field| field.text.contains(':')).count();
     let ipv4 = fields.len() - ipv6;
@@ -153,11 +163,13 @@ fn add_record<'a>(
     collector.add_record(fields, length).map_err(|why| Refusal { near, why })
 }
 
-/// Fails for a text that is meant as an entry, and is none.
+/// Whether the text in the field `name` is an address, a network or a range. It is an error if the name or the form of the text shows that
+/// it was meant as one, but it is invalid.
 fn is_entry<'a>(name: &str, text: &'a str) -> Result<bool, Refusal<'a>> {
     if entry(text.trim()).is_some() {
         return Ok(true);
     }
+
     let name = name.to_lowercase();
     let first_word = text.split([' ', ',', '-', '/']).next().unwrap_or_default();
     let is_meant = ["", "ip", "address", "addresses", "network"].contains(&name.as_str())

@@ -1,7 +1,9 @@
-//! Reads a file with addresses exactly, or not at all. `ctl` uses it for `-f`, and the node for downloads.
+//! Reads the addresses of a list from a file: plain text, CSV, JSON or the output of `ipset save`, also with gzip. `ctl` uses it for `-f`,
+//! and the node for downloads. A file whose meaning is not clear is refused, because a wrong guess could block or admit the wrong networks.
 //!
-//! `table`, `json` and `ipset` divide a file into records, and `rows` finds the ends of a table's rows.
-//! `role` says what the name of a column or field means, and `record` turns the values of one record into networks.
+//! An *entry* is an address, a network or a range. A *record* is the values that describe one entry, such as the cells of a row. `table`,
+//! `json` and `ipset` divide a file into records, and `rows` finds the ends of a table's rows. `role` says what the name of a column or
+//! field means, and `record` turns the values of one record into networks.
 
 mod ipset;
 mod json;
@@ -27,13 +29,14 @@ pub const GZIP: &[u8] = b"\x1f\x8b";
 /// The first bytes of zip, xz, zstd and bzip2.
 const OTHER_ARCHIVES: [&[u8]; 4] = [b"PK\x03\x04", b"\xfd7zXZ", b"\x28\xb5\x2f\xfd", b"BZh9"];
 
-/// A decoded JSON value needs much more memory than its text, so a document can have one for so many bytes of the limit.
+/// A JSON document may have one value for each this many bytes of the size limit, because a decoded value needs much more memory than its
+/// text.
 const BYTES_PER_JSON_VALUE: usize = 16;
 
 /// Upper limit for the skipped lines of a file. The file is read again after each.
 const SKIPPED_LINES_MAX: usize = 10;
 
-/// After the first one, a file needs so many networks for each skipped line.
+/// The number of valid networks that a file needs for each skipped line after the first.
 const NETS_PER_SKIPPED_LINE: usize = 10;
 
 /// The content of a file.

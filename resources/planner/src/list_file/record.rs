@@ -1,4 +1,11 @@
-//! Turns the values of one line or JSON object into networks, and collects those of a file.
+//! Turns the records of a list file into networks, and collects them.
+//!
+//! A *record* is the values of one row or JSON object that describe one entry: `10.0.0.0/8`, or `10.0.0.0` with the length `8`, or the two
+//! ends `10.0.0.0` and `10.255.255.255`.
+//!
+//! Two addresses in columns without names may also be two unrelated hosts. They count as a range if they are *aligned*, which means that
+//! they enclose a single network, or only networks of at least 256 addresses. An unaligned pair is accepted only in a file in which at
+//! least half of the entries are aligned pairs.
 
 use std::net::IpAddr;
 
@@ -58,13 +65,13 @@ pub(super) struct Collector {
     /// The number of the current line.
     pub(super) line: usize,
     nets: Vec<IpNet>,
-    /// The addresses, networks and ranges as they are written.
+    /// The number of entries as they are written. A range is one entry, but can be many networks.
     entries: usize,
     with_host_bits: usize,
     first_with_host_bits: Option<IpNet>,
-    /// The pairs of unnamed addresses that begin and end at the borders of networks.
+    /// The number of aligned pairs.
     aligned_pairs: usize,
-    /// The lines of the other pairs. These are ranges only in a file whose entries are mostly aligned pairs.
+    /// The line of each unaligned pair.
     unaligned_pairs: Vec<usize>,
 }
 
@@ -73,6 +80,7 @@ impl Collector {
     pub(super) fn add_record(&mut self, fields: &[Field<'_>], length: Option<&str>) -> Result<(), String> {
         let (addresses, networks): (Vec<Field<'_>>, Vec<Field<'_>>) =
             fields.iter().partition(|field| field.address().is_some());
+
         // A record can describe its entry in several ways, which must agree.
         let mut forms: Vec<String> = networks.iter().map(|field| field.text.to_owned()).collect();
         match (&addresses[..], length) {
@@ -84,12 +92,14 @@ impl Collector {
             ([one, other], _) => forms.push(self.pair(*one, *other)?),
             _ => return Err(UNCLEAR.to_owned()),
         }
+
         if let (Some(length), Some(first)) = (length, fields.iter().find(|field| field.role != Role::Last)) {
             let address = first.text.split(['/', '-']).next().unwrap_or_default();
             // Some programs write each number with a point.
             let length = length.strip_suffix(".0").filter(|whole| !whole.contains('.')).unwrap_or(length);
             forms.push(format!("{address}/{}", length.trim_start_matches('/')));
         }
+
         let Some((first, others)) = forms.split_first() else { return Err(UNCLEAR.to_owned()) };
         if others.iter().any(|other| entry(other) != entry(first)) {
             return Err(UNCLEAR.to_owned());
@@ -107,11 +117,13 @@ impl Collector {
             (_, Role::Unknown) => {}
             _ => return Err(UNCLEAR.to_owned()),
         }
+
         // The last range of a table of all addresses ends with what looks like a mask.
         let ends_table = other.text == "255.255.255.255" && self.has_pairs();
         if other.text.starts_with("255.") && !ends_table {
             return Ok(format!("{}/{}", one.text, other.text));
         }
+
         let nets = entry(&range).ok_or(UNCLEAR)?;
         if nets.len() == 1 || nets.iter().all(|net| net.max_prefix_len() - net.prefix_len() >= 8) {
             self.aligned_pairs += 1;
@@ -136,6 +148,7 @@ impl Collector {
             self.with_host_bits += 1;
             self.first_with_host_bits.get_or_insert(written);
         }
+
         self.entries += 1;
         self.nets.extend(nets);
         if self.nets.len() > NETS_MAX {
@@ -162,6 +175,7 @@ impl Collector {
         ))
     }
 
+    /// Returns the networks, sorted and without repetitions, or an error that only the whole file shows.
     pub(super) fn finish(mut self) -> Result<Vec<IpNet>, FileError> {
         if let Some(line) = self.unaligned_pairs.first()
             && self.aligned_pairs * 2 < self.entries

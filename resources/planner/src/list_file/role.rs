@@ -1,6 +1,8 @@
-//! What the name of a column or of a JSON field says about its values.
+//! Guesses from the name of a column or of a JSON field what its values mean in a list of addresses. For example, `start_ip` is the first
+//! address of a range, `prefix_length` a length, and `comment` is ignored.
 
-/// Parts of names that only say that the value is an address. A part comes before those that it contains.
+/// The words that only say that a value is an address. They are removed from a name in this order, so a word comes before the shorter ones
+/// that it contains.
 const ADDRESS_WORDS: [&str; 12] = [
     "addresses",
     "address",
@@ -16,17 +18,18 @@ const ADDRESS_WORDS: [&str; 12] = [
     "host",
 ];
 
-/// Parts of the names of remarks.
+/// The words that mark a column as a remark.
 const NOTE_WORDS: [&str; 8] =
     ["comment", "description", "note", "reason", "remark", "reporter", "reportedby", "hostname"];
 
+/// The meaning of a column or a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
     /// An address, a network or a range.
     Address,
     /// The first address of a range. The name can also stand for a date.
     First,
-    /// The last one.
+    /// The last address of a range.
     Last,
     /// A prefix length or a mask.
     Length,
@@ -43,12 +46,15 @@ impl Role {
         let mut name = name.to_lowercase();
         let mentions_ip = name.split(|letter: char| !letter.is_alphanumeric()).any(|word| word == "ip");
         name.retain(char::is_alphanumeric);
+
         if name.is_empty() {
             return Role::Unknown;
         }
         if NOTE_WORDS.iter().any(|word| name.contains(word)) {
             return Role::Note;
         }
+
+        // What remains without these words tells the role: `startipaddress` becomes `start`.
         for word in ADDRESS_WORDS {
             if name.contains(word) {
                 name = name.replace(word, "");

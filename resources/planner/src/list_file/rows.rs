@@ -24,7 +24,7 @@ enum Place {
     InComment,
 }
 
-/// The lines of `text` end with a line feed alone.
+/// The rows of a text whose line ends are `\n`.
 pub(super) fn rows(text: &str) -> impl Iterator<Item = Row<'_>> {
     let mut start = 0;
     let mut last_line = 0;
@@ -48,7 +48,7 @@ pub(super) fn rows(text: &str) -> impl Iterator<Item = Row<'_>> {
     })
 }
 
-/// The length of the first row, or the offset at which its quotes turn out to be wrong.
+/// Finds the end of the first row. Returns its length, or as the error the offset at which its quotes turn out to be wrong.
 fn end_of_row(text: &str) -> Result<usize, usize> {
     let mut place = Place::StartOfCell;
     let mut previous = '\n';

@@ -1,4 +1,14 @@
-//! Text with one entry in each row, and optionally further columns, a header and comments.
+//! Reads the addresses of a list from plain text or CSV, with one entry in each row:
+//!
+//! ```text
+//! # A comment
+//! first_ip,last_ip,country
+//! 192.0.2.0,192.0.2.255,NL
+//! ```
+//!
+//! The title, the header, the comments and the further columns are all optional, and providers use every combination. So the reader first
+//! looks for a header among the rows before the first entry. The header gives each column a [`Role`]. Without one, a single address must be
+//! in the first column.
 
 use super::record::{Collector, Field, FileError, is_dotted, is_length, no_entry};
 use super::role::Role;
@@ -8,7 +18,7 @@ use crate::nets::entry;
 /// Upper limit for a row, because its cells need more memory than its text.
 const LINE_BYTES_MAX: usize = 64 * 1024;
 
-/// The lines of a title and a header together.
+/// Upper limit for the lines of a title and a header together.
 const HEAD_LINES_MAX: usize = 8;
 
 /// What people write between the ends of a range.
@@ -30,7 +40,7 @@ pub(super) fn read(text: &str, collector: &mut Collector) -> Result<(), FileErro
 /// The names of the columns.
 struct Header<'a> {
     line: &'a str,
-    /// `None` for blanks.
+    /// The character between the columns. `None` if blanks separate them.
     separator: Option<char>,
     roles: Vec<Role>,
 }
@@ -54,10 +64,12 @@ impl<'a> Header<'a> {
         }
     }
 
+    /// Whether the name of a column says that it holds addresses.
     fn names_entries(&self) -> bool {
         self.roles.iter().any(|role| role.begins_entry())
     }
 
+    /// Whether the line looks like a header although no name is known: it has a separator, and no character of an address or of markup.
     fn has_plain_names(&self) -> bool {
         self.separator.is_some() && !self.line.contains(['.', ':', '<', '='])
     }
@@ -78,14 +90,17 @@ impl<'a> Header<'a> {
             .any(|(role, cell)| role.begins_entry() && words(cell).any(may_be_entry))
     }
 
-    /// Whether an entry has a second column.
+    /// Whether an entry continues in a second column, with the end of its range or with its prefix length.
     fn joins_columns(&self) -> bool {
         let mut later = self.roles.iter().skip_while(|role| !role.begins_entry()).skip(1);
         later.any(|role| matches!(role, Role::Last | Role::Length | Role::Prefix))
     }
 }
 
-/// The header, and the number of its line. Other text before the first entry is an error, unless a clear header follows it.
+/// Finds the header, and returns it with the number of the last line to skip.
+///
+/// Text above the header is skipped as a title. Without a header, nothing is skipped, so other text before the first entry is an error. The
+/// last comment before the entries serves as the header if it names the two columns of an entry.
 fn find_header(text: &str) -> (Option<Header<'_>>, usize) {
     let mut head = Vec::new();
     let mut comment = None;
@@ -132,21 +147,24 @@ fn choose_header(head: &[(Header<'_>, usize)], first_entry: &str) -> Option<usiz
     best.map(|(index, _)| index)
 }
 
-/// A damaged first entry must not pass as a title.
+/// Whether a word looks like an address, even an invalid one. A damaged first entry must not pass as a title.
 fn may_be_entry(word: &str) -> bool {
     word.matches('.').count() >= 3 || word.contains("::") || word.matches(':').count() > 3
 }
 
+/// Adds the entry of one row to the collector.
 fn read_line(line: &str, header: Option<&Header<'_>>, collector: &mut Collector) -> Result<(), String> {
-    // Most lists have nothing else, and can have a million lines.
+    // Most lists have only an entry in each line, and can have a million lines, so this case is handled first.
     if header.is_none() && entry(line).is_some() {
         return collector.add(line);
     }
+
     let line = without_comment(line, header);
     // Concatenated files repeat their header.
     if words(line).next().is_none() || header.is_some_and(|header| header.line == line) {
         return Ok(());
     }
+
     let joined = join_ranges(line);
     let (cells, roles) = match header {
         Some(header) => (header.cells(&joined), &header.roles[..]),
@@ -158,6 +176,8 @@ fn read_line(line: &str, header: Option<&Header<'_>>, collector: &mut Collector)
                 .to_owned(),
         );
     }
+
+    // Collect the addresses in the cells, and the prefix length if a column has one.
     let (mut fields, mut length) = (Vec::new(), None);
     for index in 0..cells.len().max(roles.len()) {
         let role = roles.get(index).copied().unwrap_or(Role::Unknown);
@@ -170,6 +190,7 @@ fn read_line(line: &str, header: Option<&Header<'_>>, collector: &mut Collector)
             return Err(no_entry(cell));
         }
     }
+
     match fields[..] {
         [] => return Err(no_entry(line)),
         [only] if only.address().is_some() && length.is_none() => {
@@ -189,6 +210,7 @@ fn check_single_address(line: &str, address: &str, is_named: bool, has_pairs: bo
             "has its address after the first column; add a header that names that column ip".to_owned()
         );
     }
+
     let Some(next) = words(line).skip_while(|word| *word != address).nth(1) else { return Ok(()) };
     let is_rest_of_entry = next.starts_with(['/', '-']) && (!is_named || next[1..].parse::<u8>().is_ok());
     let is_cut_address =
@@ -200,12 +222,14 @@ fn check_single_address(line: &str, address: &str, is_named: bool, has_pairs: bo
     Ok(())
 }
 
-/// A semicolon begins a comment in some files, and separates columns in others.
+/// Removes the comment from a line. A `#` outside of quotes always begins one. A semicolon does so in some files, and separates columns in
+/// others.
 fn without_comment<'a>(line: &'a str, header: Option<&Header<'_>>) -> &'a str {
     let line = before(line, '#');
     let start = before(line, ';');
     let rest = &line[start.len()..];
     let has_entry_cell = rest.split(';').any(|cell| is_entry(cell.trim_matches(is_padding)));
+
     let separates = match header {
         Some(header) if header.separator == Some(';') => {
             !start.trim().is_empty() || (has_entry_cell && !header.roles[0].begins_entry())

@@ -1,4 +1,8 @@
-//! Compares new NAT with its hosts. With other firewalls, a missing step fails without a message, so each one gets a warning here.
+//! Checks a new `port-forward` or `masquerade` against the hosts that get it.
+//!
+//! A forward that would take the port of SSH or of the cluster is refused. Everything else is a warning: a missing interface or route,
+//! forwarding that is switched off, or another rule that takes the same connections. NAT fails silently in these cases, so the user would
+//! not find the cause.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -26,10 +30,10 @@ use crate::rule::warnings::warn_of_blocks;
 use crate::source::{PlanError, Source, in_force};
 use crate::text::{NAMED_MAX, command, first_names};
 
-/// The rules of a command that are compared with the networks of the hosts, and the hosts. The refusals apply to all.
+/// Upper limit for the rules of a command that are compared for warnings, and for the hosts. The refusals check all of them.
 const COMPARED_MAX: usize = 16;
 
-/// One rule at one host.
+/// Compares one rule with the network of one host, and adds the warnings and notes to the plan.
 struct Check<'a> {
     nat: &'a Nat,
     host: &'a str,
@@ -38,6 +42,7 @@ struct Check<'a> {
     plan: &'a mut ObjectPlan,
 }
 
+/// Adds all warnings about the rules of one command.
 pub(super) fn compare(
     rules: &[NatRule],
     fleet: &Fleet<'_>,
@@ -144,7 +149,7 @@ pub(super) fn refuse_lock_out(
     taken(&facts.cluster_ports).map_or(Ok(()), |port| refuse(port, "the cluster".to_owned()))
 }
 
-/// The stored ports of a host that is not protected are only a guess, so what the host has found replaces them.
+/// The SSH ports of a host. The stored ports of an unprotected host are only a guess, so they count only if the host has found none.
 fn ssh_ports(host: &Host, facts: &Facts) -> BTreeSet<u16> {
     let search = facts.forwarding_hosts.get(&host.name);
     let mut ports = BTreeSet::from_iter(
@@ -157,7 +162,7 @@ fn ssh_ports(host: &Host, facts: &Facts) -> BTreeSet<u16> {
     ports
 }
 
-/// Warns where the host's policy is not that of `protect`.
+/// Warns if the host has endpoints from YAML, at which NAT does not allow its own connections.
 fn warn_of_policy(host: &Host, fleet: &Fleet<'_>, plan: &mut ObjectPlan) {
     let name = &host.name;
     let in_yaml = fleet.hosts.iter().filter(|other| other.name == *name && !other.is_of_protect());
@@ -307,6 +312,7 @@ impl Check<'_> {
         self.other_filters();
     }
 
+    /// Warns of each pattern that matches no interface, or only ports of a bridge or bond.
     fn interfaces(&mut self, patterns: &[String]) {
         let network = self.network;
         if !network.is_described() || network.omits_interfaces {
@@ -344,7 +350,8 @@ impl Check<'_> {
         }
     }
 
-    /// Somebody who swaps `--on` and `--out-on` opens the inner network to the outer one.
+    /// Warns if the clients of a masquerading are at the uplink. A user who swaps `--on` and `--out-on` opens the inner network to the
+    /// outer one.
     fn warn_of_clients_at_uplink(&mut self) {
         let uplinks = self.network.routing.uplinks(Family::V4);
         let has_clients =
@@ -360,7 +367,7 @@ impl Check<'_> {
         }
     }
 
-    /// Our forward comes before the DNAT rules of other programs, and before the host's own services.
+    /// Warns of the services that the forward hides. It comes before the DNAT rules of other programs, and before the host's own sockets.
     fn warn_of_shadowed_ports(&mut self, forward: &PortForward, listening: Option<&BTreeSet<(u8, u16)>>) {
         let host = self.host;
         let ports = ports_text(forward);
@@ -432,7 +439,7 @@ impl Check<'_> {
         });
     }
 
-    /// A packet must pass all tables, so ours cannot allow what another one drops.
+    /// Warns of other firewalls, and of libvirt's rules. A packet must pass all tables, so ours cannot allow what another one drops.
     fn other_filters(&mut self) {
         let host = self.host;
         if !self.network.other_firewalls.is_empty() {
@@ -467,7 +474,7 @@ impl Check<'_> {
         self.plan.warn(reason, advice);
     }
 
-    /// The rules of one command have much in common.
+    /// Adds a note unless the plan has it already, because the rules of one command often lead to the same one.
     fn note(&mut self, message: String) {
         if self.plan.results.iter().all(|result| result.subject != message) {
             self.plan.note(message);

@@ -1,8 +1,11 @@
-//! `port-forward` and `masquerade`.
+//! Plans `port-forward` and `masquerade`, which write NatPolicies.
 //!
 //! [`rule`] has the name, the command and the NatPolicy of one rule, and `parse` reads the flags. `check` refuses a forward that would
 //! lock somebody out, and says what else the host needs. `obstacles` says why the connections of a rule cannot work.
 //! `whole_address` has the checks and the choice of interfaces for `port-forward any`.
+//!
+//! `port-forward any` gives a *whole address* of the host to another machine. That takes two objects: the forward, and its *leaving half*,
+//! a masquerading that gives the machine's own connections that address. The *exits* are the interfaces at which those connections leave.
 
 mod check;
 mod obstacles;
@@ -31,7 +34,7 @@ pub struct NatRules {
     pub(crate) removes: bool,
     /// `None` leaves the comment, and an empty text removes it.
     pub(crate) comment: Option<String>,
-    /// Whether the command does not name that option, so that a stored rule keeps it.
+    /// Whether the command has neither `--past-docker` nor `--no-past-docker`, so that a stored rule keeps its setting.
     pub(crate) keeps_past_docker: bool,
 }
 
@@ -130,6 +133,7 @@ impl NatRules {
     }
 }
 
+/// Plans the object of one rule, and deletes the stored rules that it replaces.
 fn add(
     source: &dyn Source,
     plan: &mut ObjectPlan,
@@ -174,7 +178,7 @@ fn add(
     Ok(())
 }
 
-/// A rule that does not exist is no error, so that a script can be repeated.
+/// Plans the deletion of all objects of a rule. A rule that does not exist is no error, so that a script can be repeated.
 fn remove(source: &dyn Source, plan: &mut ObjectPlan, rule: &NatRule) -> Result<(), PlanError> {
     let mut others = Vec::new();
     let mut is_found = false;

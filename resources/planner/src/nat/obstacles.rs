@@ -1,4 +1,7 @@
 //! Finds the reasons why the connections of a new NAT rule cannot work on a host, although the kernel translates them.
+//!
+//! Each method checks one reason, and returns the text of its warning. An example is a forward to a local service that listens only on
+//! loopback.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -40,13 +43,11 @@ impl Obstacles<'_> {
             }
         };
 
-        found
-            .into_iter()
-            .flatten()
-            .map(|message| CommandWarning::new(WarningReason::NoMatch, message))
-            .collect()
+        let messages = found.into_iter().flatten();
+        messages.map(|message| CommandWarning::new(WarningReason::NoMatch, message)).collect()
     }
 
+    /// The host lacks the address in `--address`.
     fn missing_address(&self, forward: &PortForward) -> Option<String> {
         let public = forward.public.filter(|public| !self.network.is_own(*public))?;
 
@@ -57,7 +58,8 @@ impl Obstacles<'_> {
         ))
     }
 
-    /// A test on the host itself succeeds in this case, because the kernel redirects its own connections to loopback.
+    /// The target is a service of the host that listens only on loopback. A test on the host itself hides this, because the kernel
+    /// redirects the host's own connections to loopback.
     fn target_at_loopback(&self, forward: &PortForward) -> Option<String> {
         if forward.address.is_some_and(|target| !self.network.is_own(target)) {
             return None;
@@ -73,7 +75,7 @@ impl Obstacles<'_> {
         ))
     }
 
-    /// The kernel translates the destination of a connection only once.
+    /// Another table publishes the target port again, but the kernel translates the destination of a connection only once.
     fn second_translation(&self, forward: &PortForward) -> Option<String> {
         let is_at_target = |published: &Published| match (forward.address, published.at) {
             (Some(target), Some(at)) => at.contains(&target),
@@ -94,7 +96,8 @@ impl Obstacles<'_> {
         ))
     }
 
-    /// The kernel routes a reply while it still has the address of the target, so a routing rule for an address of the host misses it.
+    /// The replies leave at another uplink than the one at which the clients arrive. The kernel routes a reply while it still has the
+    /// address of the target, so a routing rule for an address of the host misses it.
     fn other_uplink(&self, forward: &PortForward) -> Option<String> {
         let target = forward.address.filter(|target| !self.network.is_own(*target))?;
         let family = Family::of_address(target);
@@ -130,6 +133,7 @@ impl Obstacles<'_> {
             .find(|client| !self.network.has_own_route(*client))
     }
 
+    /// The host lacks the address in `--source`.
     fn foreign_source(&self, masquerading: &Masquerading) -> Option<String> {
         let source = masquerading.sources.iter().find(|source| !self.network.is_own(**source))?;
 
@@ -139,6 +143,7 @@ impl Obstacles<'_> {
         ))
     }
 
+    /// A rule of another table gives the clients another address than `--source`.
     fn earlier_source(&self, masquerading: &Masquerading) -> Option<String> {
         masquerading.sources.iter().find_map(|source| {
             let table = self.network.earlier_source_table(*source, &self.nat.on, &self.nat.from)?;
@@ -151,7 +156,8 @@ impl Obstacles<'_> {
         })
     }
 
-    /// Docker and libvirt masquerade their own guests, and the rules of other tables come first.
+    /// Docker or libvirt may masquerade the same guests. The rules of other tables come first, so `--source` and `--except` would have no
+    /// effect.
     fn other_masquerading(&self, masquerading: &Masquerading) -> Option<String> {
         if masquerading.is_plain() {
             return None;

@@ -21,7 +21,8 @@ use crate::interfaces;
 use crate::peers::Peers;
 use crate::ports::Ports;
 
-/// The kernel cannot shift a range of ports, so each of its ports gets a forward of its own.
+/// Upper limit for a range that is forwarded to other ports, such as 8000-8010 to 9000-9010. The kernel cannot shift a range, so each of
+/// its ports gets a forward of its own.
 const SHIFTED_PORTS_MAX: usize = 256;
 
 /// Upper limit for the forwards of one command. One write cannot have conditions for more objects.
@@ -39,7 +40,8 @@ struct Target {
     ports: Option<RangeInclusive<u16>>,
 }
 
-/// One rule for each port and target, and both halves for a whole address.
+/// Parses `port-forward` into one rule for each port and target. `port-forward any` also gets a second rule, the masquerading with which
+/// the target's own connections leave.
 pub(crate) fn port_forwards(
     spec: &NatSpec,
     ports: &[Ports],
@@ -195,7 +197,8 @@ fn addresses(flag: &str, values: Option<&[String]>) -> Result<Vec<IpAddr>, Strin
     Ok(Vec::from_iter(addresses))
 }
 
-/// With a rule for each IP version, each gets the clients of its version.
+/// The networks of `--from` that have the IP version of this target. It also checks that the target and `--address` fit them.
+/// `version_count` is the number of IP versions among all targets of the command.
 fn clients_of(target: &Target, sources: &[IpNet], version_count: usize) -> Result<Vec<IpNet>, String> {
     let Some(of_version) = target.address.or(target.public) else { return Ok(sources.to_vec()) };
 
@@ -300,6 +303,7 @@ fn whole_address(target: &Target, spec: &NatSpec) -> Result<PortForward, String>
     Ok(PortForward::whole_address(target.public, target.address, spec.masquerade))
 }
 
+/// The forwards of one port or range to one target. Only a shifted range needs more than one.
 fn forwards(ports: Ports, target: &Target, spec: &NatSpec) -> Result<Vec<PortForward>, String> {
     let (own, protocols) = match ports {
         Ports::Any => return Ok(vec![whole_address(target, spec)?]),

@@ -4,7 +4,8 @@
 //! another `--source` or `--except` replaces a masquerading. A forward has one object for each IP version.
 //! A rule with an end has an object of its own, so the permanent rule applies again afterwards.
 //!
-//! The forward of a whole address has a second object with the same command: the masquerading with which its machine leaves.
+//! `port-forward any` gives a *whole address* of the host to another machine. It has a second object with the same command, the *leaving
+//! half*: a masquerading that gives the machine's own connections that address.
 
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -33,7 +34,7 @@ use crate::text::slug;
 pub(crate) struct NatRule {
     /// Hosts, labels or `all`.
     pub(crate) at: Peers,
-    /// Its name is not used. In a removal, a forward can lack its target.
+    /// The translation. Its field `name` is not used. In a removal, a forward can lack its target.
     pub(crate) nat: Nat,
     /// For a whole address: the interfaces at which its machine leaves with it. Empty until the planner has chosen them.
     pub(crate) exits: Vec<String>,
@@ -41,7 +42,8 @@ pub(crate) struct NatRule {
     pub(crate) is_leaving_half: bool,
 }
 
-/// What tells the objects with the same ports, clients and hosts apart, besides an end.
+/// The part of an object's name that distinguishes the objects with the same ports, clients and hosts. Mostly it is the IP version of the
+/// target.
 #[derive(Clone, Copy, PartialEq)]
 enum Target {
     Ipv4,
@@ -97,7 +99,7 @@ impl NatRule {
         forward.public.zip(forward.address)
     }
 
-    /// What its object does.
+    /// The translation that the rule's object performs. For a leaving half, that is the masquerading, although `nat` has the forward.
     pub(super) fn effect(&self) -> Cow<'_, Nat> {
         let Some((public, target)) = self.whole_address().filter(|_| self.is_leaving_half) else {
             return Cow::Borrowed(&self.nat);
@@ -122,7 +124,8 @@ impl NatRule {
         self.key_for(self.target(), self.nat.end.is_some())
     }
 
-    /// The other objects that end with this command: a forward to this host has both IP versions, and a permanent rule ends a timed one.
+    /// The keys of the other objects that this rule replaces. A forward to the host itself covers both IP versions, so it and a forward to
+    /// another machine replace each other. A permanent rule also replaces a timed one.
     pub(crate) fn replaced_keys(&self) -> Vec<ResourceKey> {
         let is_timed = self.nat.end.is_some();
         let competes = |target: &Target| {
@@ -165,7 +168,7 @@ impl NatRule {
         Ok(source.list(Kind::NatPolicy, "")?.iter().filter_map(NatRule::of).filter(is_similar).collect())
     }
 
-    /// Without a `comment`, that of the stored object stays, and an empty one removes it.
+    /// Builds the NatPolicy. Without a `comment`, that of the stored object stays, and an empty one removes it.
     pub(crate) fn object(&self, comment: Option<&str>, stored: Option<&AnyResource>) -> AnyResource {
         let mut metadata = metadata(&self.key().name, stored);
         let annotations = &mut metadata.annotations;

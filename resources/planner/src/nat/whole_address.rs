@@ -1,4 +1,8 @@
-//! `port-forward any`: which addresses a host can give to another machine, and where that machine leaves with its address.
+//! `port-forward any` gives a *whole address* of the host, with all ports and protocols, to another machine. Here, `public` is that
+//! address, and `target` the machine's own.
+//!
+//! This file refuses an address whose loss would cut off SSH or the cluster. It also chooses the *exits*: the interfaces at which the
+//! machine's own connections leave with the public address.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -82,8 +86,10 @@ pub(super) fn refuse_lock_out(
     Ok(())
 }
 
-/// The interface of which this is the first address. The kernel lists the oldest IPv6 address last. That one can also be a second
-/// address that was set before autoconfiguration, so it does not count if the host advertises another one.
+/// The interface whose main address is `public`. `None` if it is only a further address.
+///
+/// For IPv4, the main address is the first one. For IPv6, it is the oldest, which the kernel lists last. But a further address may have
+/// been set before autoconfiguration, so the oldest does not count if the host advertises another one of that interface.
 fn first_address_of<'a>(network: &'a HostNetwork, public: IpAddr, facts: &Facts) -> Option<&'a str> {
     let family = Family::of_address(public);
     let home = network.interface_with(public)?;
@@ -100,7 +106,8 @@ fn first_address_of<'a>(network: &'a HostNetwork, public: IpAddr, facts: &Facts)
     is_first.then_some(home)
 }
 
-/// Without a default route, the users can come through any link.
+/// Whether users come through this interface: it has a default route. On a host without a default route, they can come through any real
+/// link.
 fn is_uplink(network: &HostNetwork, name: &str, family: Family) -> bool {
     let uplinks = network.routing.uplinks(family);
 
@@ -181,7 +188,8 @@ fn exits_of_host(network: &HostNetwork, public: IpAddr, target: IpAddr) -> Vec<&
     [home].into_iter().chain(card).collect()
 }
 
-/// The end of the refusal for a forward that includes a port of SSH or of the cluster. `None` if a whole address would not help.
+/// The advice to use `port-forward any`, for a forward that was refused because its ports include one of SSH or of the cluster. `None` if a
+/// whole address would not help.
 pub(super) fn instead_of(
     rule: &NatRule,
     hosts: &[&Host],

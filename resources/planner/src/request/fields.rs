@@ -1,4 +1,5 @@
-//! Parses the fields of each command, and fills in the values that the command omits.
+//! Parses the fields of each command, as the client has sent them, into a typed [`Request`]. It refuses flags that exclude each other, and
+//! fills in what the command omits, such as the host. It reads no stored objects.
 
 use std::collections::BTreeSet;
 
@@ -48,6 +49,7 @@ impl Parser<'_> {
         for (key, value) in &spec.labels {
             check_label(key, value)?;
         }
+
         let ssh_from = peers("--ssh-from", spec.ssh_from.as_deref())?;
         if ssh_from.as_ref().is_some_and(|from| {
             !from.names.is_empty() || !from.labels.is_empty() || !from.sites.is_empty() || from.all
@@ -138,6 +140,7 @@ impl Parser<'_> {
         if spec.remove && (spec.for_seconds.is_some() || spec.addresses.is_some()) {
             return Err("remove excludes forSeconds and addresses".to_owned());
         }
+
         let list = match (name, &spec.addresses, spec.download.clone()) {
             (_, None, None) => None,
             (Some(name), Some(addresses), None) => Some(List::parse(name, addresses)?),
@@ -150,6 +153,7 @@ impl Parser<'_> {
                 return Err("download needs list, and excludes addresses and remove".to_owned());
             }
         };
+
         let named = named_options(action, spec)?;
         let end = self.end(spec.for_seconds, 1)?;
         Ok(Request::Rules(Box::new(Rules {
@@ -166,11 +170,14 @@ impl Parser<'_> {
         })))
     }
 
+    /// Parses what the rules of one `allow` or `deny` have in common, which is everything except the ports.
     fn rule_for_all_ports(self, action: Action, spec: &RuleSpec) -> Result<RuleId, String> {
         let (from, to) = (peers("--from", spec.from.as_deref())?, peers("--to", spec.to.as_deref())?);
         let on = interfaces::parse("--on", spec.on.as_deref(), interfaces::ANY)?.unwrap_or_default();
         let out_on = interfaces::parse("--out-on", spec.out_on.as_deref(), interfaces::ANY)?;
         let at = peers("--at", spec.at.as_deref())?;
+
+        // `own` are the hosts that enforce the rule, and `other` is the remote end. The direction decides which flag names which.
         let (own_flag, own, other, forward) = match (spec.forward, spec.out) {
             (true, true) => return Err("forward and out exclude each other".to_owned()),
             (true, false) => {
@@ -190,6 +197,7 @@ impl Parser<'_> {
             (false, true) => ("--from", from, to, None),
             (false, false) => ("--to", to, from, None),
         };
+
         let mut own = match own {
             Some(own) => own,
             None => Peers::host(self.this_host(&format!("name the hosts with {own_flag}"))?),
@@ -201,6 +209,7 @@ impl Parser<'_> {
             ));
         }
         own.all |= own.is_anywhere();
+
         let address = dialled(spec, &own)?;
         let direction = if spec.out { PolicyType::Egress } else { PolicyType::Ingress };
         Ok(RuleId {
@@ -357,7 +366,8 @@ fn named_options(action: Action, spec: &RuleSpec) -> Result<NamedOptions, String
     Ok(NamedOptions { option: option(action, spec)?, past_docker: spec.past_docker })
 }
 
-/// Each rule with the option lets its connections pass, so a timed rule cannot override the permanent one.
+/// Refuses `--no-past-docker` together with `--for`. Connections pass Docker if any matching rule has the option, so a timed rule cannot
+/// override the permanent one.
 fn check_past_docker(past_docker: Option<bool>, for_seconds: Option<u64>) -> Result<(), String> {
     if past_docker == Some(false) && for_seconds.is_some() {
         return Err(
@@ -367,6 +377,7 @@ fn check_past_docker(past_docker: Option<bool>, for_seconds: Option<u64>) -> Res
     Ok(())
 }
 
+/// Parses `--limit` or `--reject`. `None` if the command has neither these flags nor their negations.
 fn option(action: Action, spec: &RuleSpec) -> Result<Option<RuleOption>, String> {
     match (action, spec.limit.as_deref(), spec.reject) {
         (_, None, None) => Ok(None),
@@ -394,6 +405,7 @@ pub(super) fn parse_sync(spec: &SyncSpec, now: Time) -> Result<Request, PlanErro
     Ok(Request::Sync(Box::new(file)))
 }
 
+/// Parses one line of a rules file as the command that it is, and adds it to the file.
 fn add_line(file: &mut RulesFile, spec: &SyncLine, now: Time) -> Result<(), PlanError> {
     let SyncLine {
         number: line,
@@ -491,6 +503,7 @@ pub(super) fn parse_rollback(spec: &RollbackSpec) -> Result<Request, Message> {
         }
         keys.insert(key);
     }
+
     let scope = match (spec.only.is_some(), spec.undo) {
         _ if revision == 0 => {
             let message = Message::from("revisions begin at 1; ").mention("history").then(" lists them");

@@ -47,7 +47,7 @@ pub enum Request {
     Rules(Box<Rules>),
     /// `port-forward` or `masquerade`.
     Nat(NatRules),
-    /// One of these two, together with the removal of another such rule.
+    /// A rule or NAT with `--instead-of`, together with the removal of the rule that it replaces.
     Replacement {
         /// The removal.
         removed: Box<Request>,
@@ -130,7 +130,7 @@ impl Request {
         Ok(Request::Replacement { removed: Box::new(removed), added: Box::new(self) })
     }
 
-    /// Whether only a node of this version can run the command.
+    /// Whether the command must be planned by a node. `ctl` can plan the other commands itself if the node is too old for that.
     pub fn needs_node(&self) -> bool {
         match self {
             Request::NeverBlock(_) | Request::Sync(_) | Request::Nat(..) | Request::Replacement { .. } => {
@@ -143,6 +143,7 @@ impl Request {
         }
     }
 
+    /// Parses the one command in `spec`, without regard to `--local` and `--instead-of`.
     fn for_cluster(spec: &CommandSpec, parser: Parser<'_>) -> Result<Request, PlanError> {
         let CommandSpec {
             protect,
@@ -288,7 +289,7 @@ impl Request {
             result.local_for = facts.local_for.map(|duration| text::duration(duration.as_secs()));
         }
 
-        // `sync` compares whole lines of a rules file, so it has its own.
+        // `sync` has set the difference already, because it compares whole lines of a rules file.
         if plan.difference.is_empty() {
             plan.difference = as_command::difference(&plan, facts.now);
         }

@@ -13,7 +13,7 @@ use crate::{list, nets};
 /// Upper limit for the ports, hosts, labels or single blocks that one command names.
 const ITEMS_MAX: usize = 10_000;
 
-/// An empty list in a program must not stand for everybody.
+/// Parses a flag such as `--from`. An empty list is refused, because an empty variable in a script must not mean everybody.
 pub(super) fn peers(flag: &str, values: Option<&[String]>) -> Result<Option<Peers>, String> {
     let Some(values) = values else { return Ok(None) };
     if values.is_empty() {

@@ -1,6 +1,7 @@
-//! Says what a value of a new rule means, if its author can have meant something else.
+//! Warns if a value of a new rule has two possible meanings, and says which one applies. An address in `--except` can be a client or a
+//! server, and a name can be a host or a list.
 //!
-//! These are warnings and no results, because scripts read the results.
+//! These are warnings and not results, because scripts read the results.
 
 use appliance_resources::command::WarningReason;
 use appliance_resources::rule::cidr::net_text;
@@ -24,12 +25,12 @@ pub(super) fn warn(
     hosts_or_lists(source, id, ends, plan)
 }
 
-/// An exception of a forwarded rule can fit both ends.
+/// In a rule with `--forward`, warns of each exception that is taken for one end although it also fits the other.
 fn clients_or_servers(id: &RuleId, plan: &mut ObjectPlan) {
     let Some(forward) = &id.forward else { return };
     let Sides { mut clients, mut servers } = id.exception();
 
-    // Whoever names only the clients does not think of servers.
+    // A user who names only the clients does not mean a server, and needs no warning.
     let names_only_clients = forward.to.is_anywhere() && !id.other.is_anywhere();
     clients.nets.retain(|net| may_have(&forward.to, net));
     if !clients.is_anywhere() && !names_only_clients {
@@ -51,11 +52,12 @@ fn clients_or_servers(id: &RuleId, plan: &mut ObjectPlan) {
     }
 }
 
+/// Whether one end of a rule can contain an address of this network.
 fn may_have(end: &Peers, net: &IpNet) -> bool {
     !Peers::of_nets([*net]).are_addresses_outside(end)
 }
 
-/// A host and a list can have the same name.
+/// Warns of each name that is both a host and a list.
 fn hosts_or_lists(
     source: &dyn Source,
     id: &RuleId,

@@ -1,8 +1,10 @@
-//! The exception of a `deny`: the peers to which the rule does not apply.
+//! `deny --except`: the peers to which the rule does not apply, as in `deny 22/tcp --except 10.0.0.0/8`.
 //!
-//! It becomes the negated conditions of the rule itself. A Pass rule before it would also skip all other rules of `deny`.
+//! The exception becomes the `notNets` and `notSelector` of the Deny rule itself. A Pass rule before it would not do, because that would
+//! also skip all other rules of `deny`.
 //!
-//! Each value is a client or a server by itself, whatever the other values are, so that one more value never changes their meaning.
+//! The values are clients, or servers with `--out`. With `--forward`, they can be either, and `is_server` decides for each value on its
+//! own, so that adding a value does not change the meaning of the others.
 
 use appliance_resources::address::Family;
 use appliance_resources::rule::NETS_MAX;
@@ -40,7 +42,10 @@ impl RuleId {
         Ok(rules)
     }
 
-    /// Refuses an exception that has all or none of its end. Stored rules must pass, so a new check belongs into `unmatched`.
+    /// Refuses an exception that covers all addresses of its end, or none of them.
+    ///
+    /// This also runs when a stored rule is recognised, so it must not become stricter. A new check belongs in `unmatched.rs`, as a
+    /// warning.
     fn check_ends_of_exception(&self) -> Result<(), String> {
         let Some(except) = &self.except else { return Ok(()) };
         let Sides { clients, servers } = self.exception();
@@ -74,7 +79,8 @@ impl RuleId {
         clients.is_anywhere() && !servers.is_anywhere()
     }
 
-    /// The values of the exception. A side without values has no exception.
+    /// Divides the values of `--except` into clients and servers. A side without values has no exception, although `is_anywhere` is true
+    /// for it.
     pub(super) fn exception(&self) -> Sides<Peers> {
         let mut except = self.except.clone().unwrap_or_default();
         if self.direction == PolicyType::Egress {
@@ -97,8 +103,10 @@ impl RuleId {
         Sides { clients: except, servers: Resolved { nets, ..Resolved::default() } }
     }
 
-    /// Both ends of a forwarded connection are other machines. There, a value is a client unless it is a network that is a part of
-    /// `--to` and no part of `--from`. Nobody excepts all clients, so `--from LAN --to 0.0.0.0/0 --except LAN` names servers too.
+    /// Whether an excepted network names servers. That is possible only with `--forward`, and only if the network is within `--to`.
+    ///
+    /// If it is also within `--from`, it names clients, unless the exception would then cover all clients. Nobody means that, so in
+    /// `--from LAN --to 0.0.0.0/0 --except LAN`, the exception names servers.
     fn is_server(&self, net: &IpNet) -> bool {
         let has_all_clients =
             || self.except.as_ref().is_some_and(|except| self.other.are_addresses_within(except));
@@ -119,7 +127,8 @@ impl RuleId {
             && policy.rules().all(|rule| rule.source.not_nets.is_empty())
     }
 
-    /// The same outgoing rule in a form whose exception still names servers with `--forward`. `None` if it has no such form.
+    /// Prepares an outgoing rule for being rewritten with `--forward`, where an exception names servers only if it is within `--to`. So a
+    /// rule for any server gets `--to 0.0.0.0/0,::/0`. `None` if the exception is not within the servers.
     pub fn with_servers_around_exception(&self) -> Option<RuleId> {
         let mut rule = self.clone();
         let Some(except) = &self.except else { return Some(rule) };
@@ -159,8 +168,8 @@ impl RuleId {
         })
     }
 
-    /// Adds the annotation with which a host or a list is an exception from another list. Older members do not know it, so it also
-    /// tells the cluster to refuse the rule until they are upgraded.
+    /// Adds the annotation [`EXCEPT`], with which an excepted host or list stays excepted even if a denied list has its addresses. Older
+    /// members do not know the annotation, so it also makes the cluster refuse the rule until they are upgraded.
     pub(super) fn annotate_exception(&self, rules: &mut [Rule]) {
         if self.except.is_none() {
             return;
@@ -187,7 +196,7 @@ fn check(except: &Resolved) -> Result<(), String> {
     Ok(())
 }
 
-/// The rules that match the packets of `rule` unless the exception has the address at `end`.
+/// Narrows a rule so that it does not match the addresses of `except`. `end` selects the source or the destination.
 fn exclude(mut rule: Rule, except: &Resolved, end: fn(&mut Rule) -> &mut EntityRule) -> Vec<Rule> {
     end(&mut rule).not_selector = [&except.selectors[..], &except.lists].concat().join(" || ");
     if except.nets.is_empty() {

@@ -1,4 +1,5 @@
-//! One rule of `allow` or `deny`: its name, its command and its policy.
+//! [`RuleId`] identifies one rule of `allow` or `deny`, such as `allow 443/tcp --from 10.0.0.0/8 --to web1`. It converts between that
+//! command and the GlobalNetworkPolicy that stores it. The name of the policy follows from the command, and an annotation has its words.
 //!
 //! An Allow is a policy without an order in the tier `default`, so all policies with an order come before it. A Deny is in an
 //! earlier tier of its own, which passes all other packets on, so it closes nothing else. The same is true for a
@@ -34,7 +35,7 @@ const FLAGS: [&str; 7] = ["--on", "--out-on", "--from", "--address", "--to", "--
 /// Local rules share a tier, in which a Deny comes first.
 const LOCAL_DENY_ORDER: f64 = 1.0;
 
-/// What identifies a rule. Its options do not, so another command can change them.
+/// Everything that identifies a rule. Options such as `--limit` are not part of it, so a later command can change them.
 #[derive(Clone, Debug)]
 pub struct RuleId {
     pub(crate) action: Action,
@@ -44,7 +45,8 @@ pub struct RuleId {
     pub(crate) own: Peers,
     /// The other end. For forwarded connections, the clients.
     pub(crate) other: Peers,
-    /// The addresses and networks that the clients dial. Without any, the rule sees the destination as its stage does.
+    /// The value of `--address`: the destinations to which the clients connect, before NAT. Without it, the rule compares the destination
+    /// that the packet has in the rule's stage.
     pub(crate) address: Peers,
     /// For `deny`: the peers to which the rule does not apply.
     pub(crate) except: Option<Peers>,
@@ -65,7 +67,7 @@ pub(crate) struct Forward {
     pub(crate) out_on: Vec<String>,
 }
 
-/// The ends of a rule in the terms of a policy.
+/// The peers of a [`RuleId`], resolved into networks and selectors.
 #[derive(Default)]
 pub(crate) struct Ends {
     pub(crate) own: Resolved,
@@ -78,13 +80,15 @@ pub(crate) struct Ends {
 }
 
 impl RuleId {
-    /// The rule of a policy that a command has written. Anybody can write its annotation, so that must lead to this policy's name.
+    /// Parses the command in the annotation of a policy. Anybody can write that annotation, so the result is `None` unless the command
+    /// leads to the name of this policy.
     pub fn of_policy(policy: &AnyResource) -> Option<RuleId> {
         let mut words = policy.meta().annotations.get(COMMAND)?.split(' ').peekable();
         let action = if words.next()? == "allow" { Action::Allow } else { Action::Deny };
         let ports = *Ports::parse(&[words.next()?.to_owned()], "").ok()?.first()?;
         let is_outgoing = words.next_if_eq(&"--out").is_some();
         let is_forwarded = words.next_if_eq(&"--forward").is_some();
+
         let [on, out_on, from, address, to, at, except] = FLAGS.map(|flag| {
             let mut values = Vec::new();
             while words.next_if_eq(&flag).is_some() {
@@ -92,12 +96,14 @@ impl RuleId {
             }
             values
         });
+
         // An invalid value counts as missing, which leads to another name.
         let [from, address, to, at, except] =
             [from, address, to, at, except].map(|values| Peers::parse("", &values).unwrap_or_default());
         let [on, out_on] = [on, out_on].map(|values| {
             interfaces::parse("", Some(&values), interfaces::ANY).ok().flatten().unwrap_or_default()
         });
+
         let (direction, own, other, forward) = match (is_forwarded, is_outgoing) {
             (true, _) => (PolicyType::Ingress, at, from, Some(Forward { to, out_on })),
             (false, true) => (PolicyType::Egress, from, to, None),
@@ -147,6 +153,7 @@ impl RuleId {
         Ok(Ends { excepts_only_servers: self.has_clients_as_servers(policy), ..ends })
     }
 
+    /// Resolves all peers. `meanings` says whether a name is a host, a list or a DNS name.
     pub(crate) fn ends(&self, meanings: Meanings<'_>) -> Result<Ends, PlanError> {
         let own = self.own.resolve_with(meanings)?;
         // Without this, the rule would be for all protected hosts.
@@ -160,12 +167,10 @@ impl RuleId {
                 Some(forward) => forward.to.resolve_with(meanings)?,
                 None => Resolved::default(),
             },
-            except: self
-                .except
-                .as_ref()
-                .map(|peers| peers.resolve_with(meanings))
-                .transpose()?
-                .unwrap_or_default(),
+            except: match &self.except {
+                Some(except) => except.resolve_with(meanings)?,
+                None => Resolved::default(),
+            },
             excepts_only_servers: false,
         })
     }
@@ -175,7 +180,8 @@ impl RuleId {
         self.arguments().join(" ")
     }
 
-    /// What remains of the rule for the objects that it needs besides its policy.
+    /// The rule without its ports and remote peers, except for `site-of:`. Rules that are equal in this form need the same tier and the
+    /// same sets, so `sync` prepares those only once.
     pub(crate) fn without_ports_and_addresses(&self) -> RuleId {
         let sites = |peers: &Peers| Peers { sites: peers.sites.clone(), ..Peers::default() };
         let forward =
@@ -190,7 +196,7 @@ impl RuleId {
         }
     }
 
-    /// A rules file has the rules of the same hosts together, in the order of their ports.
+    /// The sort key in a rules file, which has the rules of the same hosts together, in the order of their ports.
     pub(crate) fn place_in_file(&self) -> impl Ord + use<> {
         let first_port = if let Ports::Range { first, .. } = self.ports { first } else { 0 };
         let is_outgoing = self.direction == PolicyType::Egress;
@@ -226,6 +232,7 @@ impl RuleId {
             types: vec![self.direction],
             ..PolicySpec::default()
         };
+
         let rules = if self.direction == PolicyType::Ingress { &mut spec.ingress } else { &mut spec.egress };
         for options in periods.options() {
             rules.extend(plain.iter().map(|rule| Rule { metadata: options.metadata(), ..rule.clone() }));
@@ -338,6 +345,8 @@ impl RuleId {
         }
     }
 
+    /// The rules of the policy without options and exceptions: one for each combination of protocol, clients and servers that can match a
+    /// packet.
     fn rules(&self, ends: &Ends) -> Vec<Rule> {
         // Hosts that are named by their addresses are not known in advance, so all protected ones get the rule.
         let own = match &self.forward {
@@ -349,6 +358,7 @@ impl RuleId {
             None if ends.own.selectors.is_empty() => ends.own.entities(),
             None => vec![EntityRule::default()],
         };
+
         let mut rules = Vec::new();
         for rule in self.ports.rules(self.action) {
             for own in &own {

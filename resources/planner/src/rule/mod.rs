@@ -1,10 +1,13 @@
-//! `allow` and `deny`.
+//! Plans `allow` and `deny`. A command writes one GlobalNetworkPolicy for each of its ports, and then warns of whatever changes the effect.
 //!
-//! [`id`] has the name and the policy of one rule, [`periods`] its options over time, `exception` the conditions for `--except`, and [`profiles`] the application profiles that
-//! need it. `write` plans that policy. `warnings` says at which hosts and
-//! for which clients a rule is not enforced, with the help of `protocols` and `ssh`. `network` compares it with the networks of
-//! its hosts. `unmatched` warns if no packet can match it, and `ambiguous` if a value has two possible meanings.
-//! Whether another rule wins is a question for the evaluator, so a plan only lists its [`StatedRule`]s.
+//! * [`id`] has the name and the policy of one rule, and `exception` the conditions for `--except`.
+//! * [`periods`] has the options of a rule over time, and [`profiles`] the application profiles that need it.
+//! * `write` adds, changes or removes the policy.
+//! * `warnings` says at which hosts and for which clients a rule is not enforced, with the help of `protocols` and `ssh`.
+//! * `network` compares a rule with the networks of its hosts.
+//! * `unmatched` warns if no packet can match it, and `ambiguous` if a value has two possible meanings.
+//!
+//! Only the evaluator can tell whether another rule wins, so a plan just lists the rules that it announces, as [`StatedRule`]s.
 
 mod ambiguous;
 mod exception;
@@ -59,9 +62,10 @@ pub struct Rules {
     pub(crate) common: RuleId,
     /// Empty if the command names no port, which means all.
     pub(crate) ports: Vec<Ports>,
+    /// The options that the command sets or removes, such as `--limit`.
     pub(crate) named: NamedOptions,
     pub(crate) end: Option<Time>,
-    /// The new content of a list in `other`.
+    /// With `--list` and a file or a URL: the new content of that list, which is one of the rule's remote peers.
     pub(crate) list: Option<List>,
     pub(crate) removes: bool,
     pub(crate) comment: Option<String>,
@@ -99,7 +103,7 @@ impl Rules {
         Ok(plan)
     }
 
-    /// Lists the rules whose effect the command announces.
+    /// Adds the rules of the command to `stated_rules` of the plan, so that the node checks their effect.
     pub(crate) fn state(&self, ends: &Ends, plan: &mut ObjectPlan) -> Result<(), PlanError> {
         for id in self.announced(plan)? {
             if self.removes {
@@ -221,7 +225,7 @@ impl Rules {
         Ok(())
     }
 
-    /// Says which names are from DNS, because hosts and lists win.
+    /// Adds notes that say which names are DNS names. That is not obvious, because a host or a list with the same name wins.
     fn explain_names(&self, ends: &Ends, plan: &mut ObjectPlan) {
         let Resolved { domains, hosts, .. } = &ends.other;
         if !domains.is_empty() {
@@ -231,13 +235,10 @@ impl Rules {
             };
             plan.note(format!("From DNS: {}, {effect}", first_names(domains, NAMED_MAX)));
         }
-        for name in self
-            .common
-            .other
-            .names
-            .iter()
-            .filter(|name| domain::is_name(name) && domains.binary_search(name).is_err())
-        {
+
+        let only_looks_like_dns =
+            |name: &&String| domain::is_name(name) && domains.binary_search(name).is_err();
+        for name in self.common.other.names.iter().filter(only_looks_like_dns) {
             if !hosts.contains(name) {
                 plan.note(format!("Not from DNS: {name} is a list of the cluster"));
             } else if !domains.is_empty() {
@@ -246,7 +247,7 @@ impl Rules {
         }
     }
 
-    /// The flags with which another rule gets the same option and the same duration.
+    /// The flags for the command's options and its `--for`, which a rule that a warning suggests must repeat.
     fn option_flags(&self, now: Time) -> Vec<String> {
         let mut flags = self.named.applied_to(Options::NONE).flags();
         if let Some(end) = self.end {
@@ -265,6 +266,7 @@ impl Rules {
             .concat()
     }
 
+    /// One rule for each port of the command.
     pub(crate) fn ids(&self) -> Result<Vec<RuleId>, String> {
         let RuleId { own, other, address, forward, .. } = &self.common;
         let own = if self.common.has_address() { address } else { own };
@@ -303,6 +305,7 @@ impl Rules {
             let flag = if self.common.direction == PolicyType::Ingress { "--to" } else { "--from" };
             return Err(format!("{flag} has hosts and addresses; use one command for each").into());
         }
+
         if let Some(list) = &self.list {
             list.replace(source, facts, plan, Purpose::Rules)?;
             if self.end.is_some() && plan.changes().any(|step| step.version != 0) {
@@ -315,6 +318,7 @@ impl Rules {
         for set in ends.other.sites.iter().chain(&ends.forwarded_to.sites).chain(&ends.except.sites) {
             set.plan(source, plan)?;
         }
+
         if self.common.is_local {
             add_tier(source, plan, LOCAL_TIER, LOCAL_TIER_ORDER)?;
         } else if self.common.action == Action::Deny {
@@ -322,6 +326,7 @@ impl Rules {
         } else if is_forwarded {
             add_tier(source, plan, FORWARD_TIER, FORWARD_TIER_ORDER)?;
         }
+
         if self.common.action == Action::Deny {
             return Ok(());
         }
@@ -339,7 +344,7 @@ impl Rules {
     }
 }
 
-/// People also try ports, interfaces and the codes of countries as exceptions.
+/// Adds to an error what `--except` takes, because people also try ports, interfaces and the codes of countries.
 fn with_values_of_exception(error: PlanError) -> PlanError {
     const VALUES: &str = ". --except takes addresses, hosts, labels and lists, but no ports or interfaces. \
         `appliance list NAME -f FILE` stores a list";
@@ -361,6 +366,7 @@ fn state_removal(id: &RuleId, ends: &Ends, plan: &mut ObjectPlan) {
     }
 }
 
+/// Plans a tier for commands, unless it exists. Its default action must be Pass, so that its policies close only what they name.
 pub(crate) fn add_tier(
     source: &dyn Source,
     plan: &mut ObjectPlan,
@@ -383,7 +389,8 @@ pub(crate) fn add_tier(
     Ok(())
 }
 
-/// With any policy in the tier `default`, the profiles of an endpoint do not decide any more.
+/// Refuses an `allow` that selects endpoints with profiles. Once a policy in the tier `default` applies to an endpoint, its profiles no
+/// longer decide, so the `allow` would close what they have opened.
 fn refuse_closing(source: &dyn Source, ends: &Ends) -> Result<(), PlanError> {
     let selector = ends.parsed_selector()?;
     let endpoints = [source.list(Kind::HostEndpoint, "")?, source.list(Kind::WorkloadEndpoint, "")?];
@@ -401,6 +408,7 @@ fn refuse_closing(source: &dyn Source, ends: &Ends) -> Result<(), PlanError> {
     if closed.is_empty() {
         return Ok(());
     }
+
     let why = format!(
         "a policy for these labels would close what the profiles of {closed} allow. Add the rule to a \
          profile, or try the change with --confirm 60s"

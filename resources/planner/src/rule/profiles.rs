@@ -1,6 +1,9 @@
-//! The application profiles that need a rule. Profiles with the same port share one rule, which stays until the last of them is removed.
+//! Records which application profiles need a rule. Such a profile is a name that ufw or firewalld has for some ports, and is unrelated to
+//! Calico's kind Profile.
 //!
-//! An annotation records these holders. A rule from a rules file or an older version has none, so its holders follow from the comments.
+//! `allow 'Nginx Full'` and `allow 'Nginx HTTP'` share the rule for 80/tcp, which must stay until both are removed. The profiles that need
+//! a rule are its *holders*, and an annotation lists them. A rule from a rules file or an older version lacks the annotation, so its
+//! holders are taken from the comments of the rules.
 
 use std::collections::BTreeMap;
 
@@ -111,7 +114,8 @@ impl Profiles {
         self.named.iter().any(|profile| has_comment(rule, &profile.name))
     }
 
-    /// Without an annotation, a profile is a holder if the rule for any of its ports has its name as the comment.
+    /// The holders of a stored rule. Without an annotation, a profile is a holder if the rule for any of its ports has its name as the
+    /// comment.
     fn holders(&self, source: &dyn Source, id: &RuleId, stored: &AnyResource) -> Result<Holders, PlanError> {
         let mut holders = Holders::recorded(stored);
         if !holders.is_empty() {

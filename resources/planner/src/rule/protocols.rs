@@ -1,4 +1,5 @@
-//! What users must know about a rule for a certain protocol.
+//! Warnings about rules for protocols that do not work as users expect: FTP needs further ports, a TFTP server answers from a new port, and
+//! no rule closes IGMP.
 
 use appliance_resources::command::WarningReason;
 use appliance_resources::packet::IGMP;
@@ -14,13 +15,13 @@ use crate::text::command;
 
 const FTP_PORT: u16 = 21;
 
-/// An example: each FTP server has its own range.
+/// The passive ports of FTP in a suggested command. They are only an example, because each server has its own range.
 const PASSIVE_PORTS: Ports = Ports::Range { first: 40_000, last: 40_100, protocol: Some(ProtocolName::Tcp) };
 
 /// A TFTP client can send from any port, and its server answers from any other.
 const ALL_UDP_PORTS: Ports = Ports::Range { first: 1, last: u16::MAX, protocol: Some(ProtocolName::Udp) };
 
-/// `all_ports` are those of the whole command.
+/// Adds the warnings about FTP and IGMP. `all_ports` are those of the whole command.
 pub(crate) fn explain(id: &RuleId, all_ports: &[Ports], plan: &mut ObjectPlan) {
     let can_be_passive = |ports: &Ports| matches!(*ports, Ports::Range { first, last, .. } if FTP_PORT < first && first < last);
     if id.action == Action::Allow
@@ -32,6 +33,7 @@ pub(crate) fn explain(id: &RuleId, all_ports: &[Ports], plan: &mut ObjectPlan) {
                       server, and allow it too, for example: ";
         plan.warn(WarningReason::Kept, Message::from(advice).then(example));
     }
+
     if id.action != Action::Deny || id.forward.is_some() {
         return;
     }
@@ -43,7 +45,7 @@ pub(crate) fn explain(id: &RuleId, all_ports: &[Ports], plan: &mut ObjectPlan) {
     }
 }
 
-/// A TFTP server answers from a new port, so its answer is a new connection in the other direction.
+/// Suggests a second rule for TFTP. The server answers from a new port, so its answer is a new connection in the other direction.
 pub(crate) fn explain_tftp(id: &RuleId, hosts: &[&Host], plan: &mut ObjectPlan) {
     let is_tftp = id.ports.has(ProtocolName::Udp, TFTP_PORT)
         && matches!(id.ports, Ports::Range { first, last, .. } if first == last);

@@ -1,4 +1,7 @@
 //! Warnings about rules that were probably meant to restrict SSH, or that undo its restrictions.
+//!
+//! SSH is open through failsafe ports, which only `protect --ssh-from` and `--ssh-on` can narrow. So `allow ssh --from OFFICE` does not
+//! keep anybody else out, and a plain `allow ssh` opens SSH to everybody in spite of `--ssh-from`.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +26,7 @@ pub(super) fn may_concern(id: &RuleId, host: &Host, fleet: &Fleet<'_>) -> bool {
     network.links().any(|(_, own)| id.address.has_net(&own.addr().into()))
 }
 
-/// Checks an incoming Allow.
+/// Warns if an incoming `allow` opens SSH wider than `--ssh-from` or `--ssh-on` does.
 pub(super) fn check_opening(id: &RuleId, host: &Host, plan: &mut ObjectPlan) {
     if !has_ssh_port(id, host) {
         return check_port(id, host, plan);
@@ -74,6 +77,7 @@ pub(crate) fn check_earlier_rules(
         let Some(selector) = policy.policy().and_then(|spec| spec.selector.parse::<Selector>().ok()) else {
             continue;
         };
+
         let opens_to_all = id.action == Action::Allow && id.is_for_everybody();
         let (mut not_restricted, mut opened, mut elsewhere) =
             (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
@@ -91,6 +95,7 @@ pub(crate) fn check_earlier_rules(
                 }
             }
         }
+
         let name = format!("`{}`", id.command());
         if !not_restricted.is_empty() {
             let hosts = first_names(not_restricted, NAMED_MAX);

@@ -1,7 +1,8 @@
-//! Warns of a new rule that no packet can match, and of an exception that leaves nobody out.
+//! Warns of a new rule that no packet can match, and of an exception that leaves nobody out. Examples are a rule whose list is empty, and a
+//! `deny` whose `--except` covers all of its clients.
 //!
-//! Version 0.6.0 has accepted these rules, and most of them depend on the present content of lists and labels, so they are not refused.
-//! The check errs towards silence: a peer whose addresses are unknown counts as a possible match.
+//! These rules are not refused, because version 0.6.0 has accepted them, and most depend on the present content of lists and labels. The
+//! check avoids false warnings: a peer whose addresses are unknown counts as a possible match.
 
 use std::collections::BTreeSet;
 
@@ -21,14 +22,14 @@ use crate::plan::ObjectPlan;
 use crate::source::PlanError;
 use crate::text::{NAMED_MAX, command, first_names, quoted_words};
 
-/// The peers that selectors can match, as they are after the plan.
-struct Members<'a> {
+/// The hosts, network sets and workloads that the selectors of a rule can match, as they are after the plan.
+struct Candidates<'a> {
     fleet: &'a Fleet<'a>,
     /// The labels and the networks of the sets and workloads. Without networks, the addresses are unknown.
     others: Vec<(Labels, Vec<IpNet>)>,
 }
 
-/// `ids` differ only in their ports. `flags` are the options that a corrected rule keeps.
+/// Adds the warnings. `ids` differ only in their ports. `flags` are the options that a suggested rule repeats.
 pub(super) fn warn(
     fleet: &Fleet<'_>,
     ids: &[RuleId],
@@ -49,11 +50,12 @@ pub(super) fn warn(
         return Ok(());
     }
 
-    let members = Members::read(fleet, ends, plan)?;
-    members.empty_lists(first, ends, plan);
+    let candidates = Candidates::read(fleet, ends, plan)?;
+    candidates.empty_lists(first, ends, plan);
 
-    let whole = members.versions(first, ends, &Sides::default())?;
-    let remaining = members.versions(first, ends, &first.resolved_exception(ends))?;
+    // A rule can match only in an IP version in which both ends have peers. Check that without the exception, and then with it.
+    let whole = candidates.versions(first, ends, &Sides::default())?;
+    let remaining = candidates.versions(first, ends, &first.resolved_exception(ends))?;
     let is_unmatched = |versions: &[Family]| !ids.iter().any(|id| has_ports_in(id, versions));
     if is_unmatched(&whole) {
         let message = "the clients and the servers have no addresses of the same IP version, so the rule matches nothing";
@@ -91,13 +93,17 @@ fn needless_exceptions(id: &RuleId, plan: &mut ObjectPlan) {
     }
 }
 
+/// Whether the rule's protocol exists in one of these IP versions.
 fn has_ports_in(id: &RuleId, versions: &[Family]) -> bool {
     let rules = id.ports.rules(id.action);
 
     versions.iter().any(|version| rules.iter().any(|rule| families(rule).iter().all(|only| only == version)))
 }
 
-/// Whoever names the same peers twice wants to deny everybody else. That happens with `--list`, which adds its list to the other end.
+/// The warning for a `deny` whose exception covers all of its peers.
+///
+/// If both flags name the same peers, the user wants to deny everybody else, and the warning has that command. This happens with `--list`,
+/// which also adds its list to the denied peers.
 fn denies_nothing(ids: &[RuleId], ends: &Ends, flags: &[String]) -> Message {
     let first = &ids[0];
     let (end, flag) =
@@ -129,8 +135,8 @@ fn denies_nothing(ids: &[RuleId], ends: &Ends, flags: &[String]) -> Message {
         .then(command(meant))
 }
 
-impl<'a> Members<'a> {
-    fn read(fleet: &'a Fleet<'a>, ends: &Ends, plan: &ObjectPlan) -> Result<Members<'a>, PlanError> {
+impl<'a> Candidates<'a> {
+    fn read(fleet: &'a Fleet<'a>, ends: &Ends, plan: &ObjectPlan) -> Result<Candidates<'a>, PlanError> {
         let all = [&ends.own, &ends.other, &ends.forwarded_to, &ends.except];
         let selectors = Vec::from_iter(all.into_iter().flat_map(selectors));
         let mut others = list::sets_after(fleet.source, plan, &|labels| matches(&selectors, labels))?;
@@ -141,10 +147,11 @@ impl<'a> Members<'a> {
                 others.extend(objects.iter().map(|object| (object.meta().labels.clone(), Vec::new())));
             }
         }
-        Ok(Members { fleet, others })
+        Ok(Candidates { fleet, others })
     }
 
-    /// No command stores an empty list, but a list in YAML can be empty, or can wait for its first download.
+    /// Warns of each list of the rule that has no addresses. No command stores such a list, but one in YAML can be empty, or can wait for
+    /// its first download.
     fn empty_lists(&self, id: &RuleId, ends: &Ends, plan: &mut ObjectPlan) {
         for name in BTreeSet::from_iter(id.names().map(|name| list_name(name))) {
             let selector = list_selector(name);
@@ -185,6 +192,7 @@ impl<'a> Members<'a> {
         Ok(versions)
     }
 
+    /// The IP versions in which one end has a peer that is no exception. In case of doubt, these are both.
     fn versions_of_end(&self, end: &Resolved, except: &Resolved) -> Result<Vec<Family>, PlanError> {
         let excepted = selectors(except);
         let mut nets = end.nets.clone();

@@ -1,4 +1,7 @@
-//! Says at which hosts and for which clients `allow`, `deny` or `--remove` is not enforced. The node adds what other rules do to it.
+//! Warns where an `allow`, a `deny` or a `--remove` does not have the effect that the user expects: for example, because a host is not
+//! protected, or because a block wins over the rule.
+//!
+//! These checks do not compare the rule with other policies. The node does that afterwards, with the evaluator.
 
 use std::collections::BTreeSet;
 
@@ -47,6 +50,7 @@ impl<'a> Check<'a> {
         Ok(Some(Check { fleet, ids, first, ends, hosts }))
     }
 
+    /// Adds the warnings for rules that the command adds.
     pub(super) fn added(&self, option: Option<RuleOption>, plan: &mut ObjectPlan) -> Result<(), PlanError> {
         self.missing_hosts(plan)?;
         self.other_endpoints(plan);
@@ -83,6 +87,7 @@ impl<'a> Check<'a> {
         Ok(())
     }
 
+    /// Warns of a DNS pattern for a whole top-level domain, such as `*.org`.
     fn wide_patterns(&self, plan: &mut ObjectPlan) {
         let names = &self.ends.other.domains;
         for pattern in names.iter().filter(|name| domain::is_wildcard(name) && name.split('.').count() == 2) {
@@ -93,6 +98,7 @@ impl<'a> Check<'a> {
         }
     }
 
+    /// Warns if the ports of a removed `allow` stay open, because the host does not enforce its policy.
     pub(super) fn removed(&self, plan: &mut ObjectPlan) {
         if self.first.action != Action::Allow {
             return;
@@ -103,7 +109,8 @@ impl<'a> Check<'a> {
         fleet::warn_of_gaps(&self.hosts, plan);
     }
 
-    /// The comparison in the node leaves out the blocks. A rule for everybody is not meant for blocked addresses.
+    /// Warns of the named clients that are blocked, because the node's own comparison ignores blocks. A rule for everybody is not meant for
+    /// blocked addresses, and gets no warning.
     fn blocks(&self, plan: &mut ObjectPlan) -> Result<(), PlanError> {
         if self.ends.other.nets.is_empty() && self.ends.other.lists.is_empty() {
             return Ok(());
@@ -138,7 +145,8 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// A `deny` with `--url` leaves out private networks by itself, but it can also name a list that another command has stored.
+    /// Warns if a `deny` uses a downloaded list that may contain private networks. A `deny` with `--url` leaves them out by itself, but it
+    /// can also name a list that another command has stored.
     fn private_downloads(&self, plan: &mut ObjectPlan) -> Result<(), PlanError> {
         for name in self.first.other.names.iter().map(|name| peers::list_name(name)) {
             if !self.ends.other.lists.contains(&peers::list_selector(name))
@@ -158,7 +166,8 @@ impl<'a> Check<'a> {
         Ok(())
     }
 
-    /// Two rules that differ only in their exceptions deny each other's exception, so the author probably wants to replace one.
+    /// Warns of a stored `deny` that differs only in its exception. The two rules would deny each other's exception, so the user probably
+    /// wants to replace the stored one.
     fn other_exceptions(&self, plan: &mut ObjectPlan) -> Result<(), PlanError> {
         if self.first.except.is_none() {
             return Ok(());
@@ -188,7 +197,8 @@ impl<'a> Check<'a> {
         Ok(())
     }
 
-    /// A host is named by the labels of its endpoint, so a rule waits for `protect`.
+    /// Warns of named hosts that are not protected, and of labels that no host has. A rule selects the labels of a host's endpoint, so it
+    /// has no effect before `protect`.
     fn missing_hosts(&self, plan: &mut ObjectPlan) -> Result<(), PlanError> {
         let waiting_nodes = self.waiting_nodes()?;
         let mut named = [
@@ -198,6 +208,7 @@ impl<'a> Check<'a> {
             &self.ends.except.hosts,
         ]
         .concat();
+
         let of_servers = self.first.forward.iter().flat_map(|forward| &forward.to.labels);
         let excepted = self.first.except.iter().flat_map(|except| &except.labels);
         for labels in
@@ -209,6 +220,7 @@ impl<'a> Check<'a> {
                 self.fleet.hosts.iter().filter(has_them).partition(|host| host.is_open);
             let matched: BTreeSet<&String> = matched.iter().map(|host| &host.name).collect();
             named.extend(open.iter().map(|host| &host.name).filter(|name| !matched.contains(name)).cloned());
+
             let labels = peers::together(labels);
             if matched.is_empty()
                 && open.is_empty()
@@ -226,19 +238,23 @@ impl<'a> Check<'a> {
                 }
             }
         }
+
         if self.first.own.all || self.ends.own.selectors.is_empty() {
             let closes = self.first.action == Action::Deny;
             if closes || self.hosts.iter().all(|host| host.is_open) {
                 named.extend(self.hosts.iter().map(|host| host.name.clone()));
             }
         }
+
         named.retain(|host| !waiting_nodes.contains(host));
         self.warn_of_open(&named, "the rule has no effect for it", plan);
         Ok(())
     }
 
-    /// The nodes of Kubernetes, if all of them are still open and this is a rule for them or their pods. The plan of `protect` asks for
-    /// these rules in advance, because the pods would lose their network in between.
+    /// The Kubernetes nodes that need no warning although they are not protected. The preview of `protect` asks for their rules in advance,
+    /// because the pods would otherwise lose their network in between.
+    ///
+    /// The result is empty unless this is such a rule, and no node is protected yet.
     fn waiting_nodes(&self) -> Result<BTreeSet<&'a String>, PlanError> {
         let is_for_forwarding = self.first.forward.is_some() && self.first.ports == Ports::Any;
         let is_for_kubelet = self.ids.iter().any(|id| id.ports.is_only_tcp_port(KUBELET_PORT));
@@ -283,6 +299,7 @@ impl<'a> Check<'a> {
         }
     }
 
+    /// Warns of named hosts that the enforcing hosts see at another address.
     fn hosts_behind_nat(&self, plan: &mut ObjectPlan) -> Result<(), PlanError> {
         let selectors = [&self.ends.other, &self.ends.forwarded_to, &self.ends.except]
             .into_iter()
@@ -298,7 +315,7 @@ impl<'a> Check<'a> {
         )
     }
 
-    /// An interface with an endpoint of its own does not have the rules of its protected host.
+    /// Warns of the interfaces with an endpoint of their own, which do not get the rules of their protected host.
     fn other_endpoints(&self, plan: &mut ObjectPlan) {
         let enforcing = || self.hosts.iter().filter(|host| !host.is_open);
         let protected: BTreeSet<&String> =

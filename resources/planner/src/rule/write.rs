@@ -1,4 +1,7 @@
-//! Plans the policy of one rule: adds it, changes it or removes it.
+//! Plans the policy of one rule of `allow` or `deny`: adds it, changes it or removes it.
+//!
+//! A command builds on the stored rule. It keeps the options that it does not name, with their ends (`periods.rs`), and the rule's
+//! *holders*, which are the application profiles that need it (`profiles.rs`).
 
 use appliance_resources::command::WarningReason;
 use appliance_resources::command_result::{ResultAction, ResultLine};

@@ -1,4 +1,5 @@
-//! `export`. The same state gives the same text, so a file in git changes only with the rules.
+//! `export` prints the rules of the cluster as a rules file, with one command in each line. The same state always gives the same text, so a
+//! file in git changes only with the rules.
 
 use std::collections::BTreeSet;
 
@@ -20,9 +21,11 @@ pub(crate) fn plan(source: &dyn Source) -> Result<ObjectPlan, PlanError> {
     let (objects, unchanged) = (Objects::read(source)?, ObjectPlan::default());
     let state = objects.state(&unchanged);
     let lines = state.lines();
+
     let mut plan = ObjectPlan::default();
     plan.exported.push(HEAD.to_owned());
     let notes = notes(&state, &|list| lines.sources.contains(list));
+
     let groups = [
         ("Hosts", &lines.hosts),
         ("Lists", &lines.lists),
@@ -35,6 +38,7 @@ pub(crate) fn plan(source: &dyn Source) -> Result<ObjectPlan, PlanError> {
             plan.exported.extend(lines.iter().cloned());
         }
     }
+
     if !notes.is_empty() {
         plan.exported.push(String::new());
         plan.exported.extend(notes.iter().map(|note| format!("# {note}")));
@@ -45,7 +49,7 @@ pub(crate) fn plan(source: &dyn Source) -> Result<ObjectPlan, PlanError> {
     Ok(plan)
 }
 
-/// What a reader of the file would otherwise miss.
+/// The comments at the end of the file, which name what it does not cover. `has_line` says whether a line has the URLs of a list.
 fn notes(state: &State<'_>, has_line: &dyn Fn(&str) -> bool) -> Vec<String> {
     let names = state.rules.values().flat_map(|rule| {
         let domains: BTreeSet<&String> = rule.policy.domains().collect();
@@ -53,9 +57,11 @@ fn notes(state: &State<'_>, has_line: &dyn Fn(&str) -> bool) -> Vec<String> {
     });
     let is_known = |name: &str| state.nodes.contains(name) || state.lists.contains_key(list_name(name));
     let unknown: BTreeSet<&String> = names.filter(|name| !is_known(name)).collect();
+
     let unprotected = state.nodes.iter().filter(|node| !state.hosts.contains_key(*node));
     let lists = state.lists.keys().filter(|list| !has_line(list));
     let in_yaml = state.in_yaml.iter().map(|object| object.key().to_string());
+
     let mut notes = Vec::new();
     for (text, names) in [
         ("Not protected", first_names(unprotected, COMMENT_OBJECTS_MAX)),

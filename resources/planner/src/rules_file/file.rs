@@ -1,4 +1,7 @@
 //! The parsed lines of a rules file, with their numbers.
+//!
+//! A rules file has one command in each line, and `sync` makes the cluster equal to it. The methods here add one line each, and refuse what
+//! a file cannot have, such as `--remove`. The line numbers are kept for errors.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,13 +24,16 @@ pub const ENTRIES_MAX: usize = 25_000;
 pub struct RulesFile {
     pub(super) protections: Vec<Numbered<Protect>>,
     pub(super) unprotected: Vec<Numbered<BTreeSet<String>>>,
-    /// Without the content of their lists.
+    /// The lines with `allow` and `deny`. The content of their lists is moved to `lists`.
     pub(super) rules: Vec<Numbered<Rules>>,
     pub(super) nat: Vec<Numbered<NatRules>>,
+    /// Each blocked network, with its line.
     pub(super) blocks: BTreeMap<IpNet, u64>,
     pub(super) lists: BTreeMap<String, Numbered<NewList>>,
-    /// Without this line, the stored limit stays. A file from before the command must not open the ports.
+    /// The line `cluster-access`. Without it, the stored limit stays, because a file that is older than that command must not open the
+    /// ports.
     pub(super) cluster_access: Option<Numbered<ClusterClients>>,
+    /// The difference that the user has seen and accepted. `sync` refuses to change anything else.
     pub(super) agreed: Option<BTreeSet<String>>,
     /// Whether the node should look for connections to SSH that the change denies.
     pub checks_ssh: bool,

@@ -1,4 +1,7 @@
-//! The stored objects that a rules file is about, and the lines that stand for them.
+//! Sorts the stored objects into those that a rules file describes and the others, and generates the lines of that file.
+//!
+//! A file has only what is permanent and was written by a command. Timed rules and objects from YAML are collected too, so that `export`
+//! and `sync` can say what they leave alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,6 +24,7 @@ use crate::rule::periods::{Options, Periods};
 use crate::source::{PlanError, Source, as_configuration};
 use crate::text::quoted_words;
 
+/// The kinds that a rules file writes, or whose objects can use its lists.
 const KINDS: [Kind; 10] = [
     Kind::Node,
     Kind::HostEndpoint,
@@ -37,6 +41,7 @@ const KINDS: [Kind; 10] = [
 /// The objects of these kinds, without bans.
 pub(super) struct Objects(BTreeMap<ResourceKey, AnyResource>);
 
+/// The objects, sorted by their meaning for a rules file.
 #[derive(Default)]
 pub(super) struct State<'a> {
     pub(super) nodes: BTreeSet<&'a str>,
@@ -53,7 +58,7 @@ pub(super) struct State<'a> {
     pub(super) in_yaml: Vec<&'a AnyResource>,
     /// The commands of the rules whose periods all have an end.
     pub(super) timed: Vec<String>,
-    /// The objects with rules that the file does not have.
+    /// The policies and profiles that the file does not have, but that may use its lists.
     other_users: Vec<&'a AnyResource>,
 }
 
@@ -198,6 +203,7 @@ impl<'a> State<'a> {
         self.other_users.iter().any(|object| uses_list(object, list))
     }
 
+    /// Generates the lines of the file. The URLs of each list appear once: in the list's own line, or in that of a rule or a block.
     pub(super) fn lines(&self) -> Lines<'a> {
         let mut lines = Lines::default();
         for (host, Protection { settings, ssh }) in &self.hosts {
@@ -218,7 +224,7 @@ impl<'a> State<'a> {
                 |url: Vec<String>| quoted_words([id.arguments(), url, rule_flags(policy, *options)].concat());
             // A line sets the URL of only one list, so a rule with several is repeated.
             let mut has_line = false;
-            for (list, spec) in id.other.names.iter().filter_map(|name| self.followed(name)) {
+            for (list, spec) in id.other.names.iter().filter_map(|name| self.source_of(name)) {
                 if uses_list(policy, list) && lines.sources.insert(list) {
                     lines.rules.push(line([words(["--list", list]), url_flags(spec)].concat()));
                     has_line = true;
@@ -239,7 +245,7 @@ impl<'a> State<'a> {
 
         lines.blocks.extend(self.blocks.keys().map(|net| quoted_words(["block", &net_text(net)])));
         for (name, _) in self.lists.iter().filter(|(_, list)| list.is_blocked) {
-            if let Some((list, spec)) = self.followed(name) {
+            if let Some((list, spec)) = self.source_of(name) {
                 lines.blocks.push(quoted_words([words(["block", "--list", list]), url_flags(spec)].concat()));
                 lines.sources.insert(list);
             }
@@ -249,7 +255,7 @@ impl<'a> State<'a> {
 
     /// Adds the command `list`, if the list has URLs that no line has yet.
     fn add_list_line(&self, name: &str, lines: &mut Lines<'a>) {
-        if let Some((list, spec)) = self.followed(name)
+        if let Some((list, spec)) = self.source_of(name)
             && !spec.block
             && lines.sources.insert(list)
         {
@@ -258,7 +264,8 @@ impl<'a> State<'a> {
         }
     }
 
-    fn followed(&self, name: &str) -> Option<(&'a str, &'a ListSourceSpec)> {
+    /// The name and the ListSource of a list that is downloaded from URLs.
+    fn source_of(&self, name: &str) -> Option<(&'a str, &'a ListSourceSpec)> {
         let (name, list) = self.lists.get_key_value(name)?;
         Some((name, list.source?.1))
     }

@@ -1,6 +1,8 @@
-//! `sync`: plans the change from the stored state to a rules file.
+//! Plans `sync`, which makes the cluster equal to a rules file. It goes through the hosts, lists, rules, NAT and blocks in turn. It writes
+//! what differs from the file, and removes the permanent rules and blocks that the file lacks.
 //!
-//! Its work is linear in the lines. A line that is in force already gets no step, so a concurrent change counts as a later one.
+//! The work is linear in the number of lines. A line that is in force already adds nothing to the plan, not even a dependency. So a
+//! concurrent change of its object causes no conflict, and counts as if it came after the `sync`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +32,7 @@ use crate::source::{PlanError, Source};
 use crate::text::{NAMED_MAX, first_names};
 use crate::{block, list_source, unprotect};
 
-/// The new lines that are compared with the hosts, their networks and the blocks. Each comparison reads all of them.
+/// Upper limit for the new lines that get warnings about the hosts, their networks and the blocks. Each such comparison reads all of those.
 const COMPARED_MAX: usize = 20;
 
 /// Objects in YAML that the warning names.
@@ -87,9 +89,12 @@ impl RulesFile {
 }
 
 impl<'a> Planner<'a> {
-    /// Returns the hosts whose protection changes.
+    /// Plans the lines with `protect` and `unprotect`. Returns the hosts whose protection is added or changed.
     fn plan_hosts(&mut self) -> Result<BTreeSet<&'a String>, PlanError> {
-        let (stored, mut lines, mut changed) = (Stored::read(self.source)?, BTreeMap::new(), BTreeSet::new());
+        let stored = Stored::read(self.source)?;
+
+        // A host may be named in only one line, so remember where it was.
+        let mut lines = BTreeMap::new();
         let mut note_line = |host: &'a String, line: u64| match lines.insert(host, line) {
             Some(first) => Err(PlanError::on_line(
                 line,
@@ -97,6 +102,8 @@ impl<'a> Planner<'a> {
             )),
             None => Ok(()),
         };
+
+        let mut changed = BTreeSet::new();
         for Numbered { line, value: protect } in &self.file.protections {
             let all = protect.named.is_empty().then(|| self.facts.hosts.keys());
             let mut has_changed = false;
@@ -114,6 +121,7 @@ impl<'a> Planner<'a> {
         if !changed.is_empty() {
             stored.plan_shared(self.source, &mut self.plan)?;
         }
+
         let mut opened = BTreeSet::new();
         for Numbered { line, value: hosts } in &self.file.unprotected {
             for host in hosts {
@@ -132,7 +140,8 @@ impl<'a> Planner<'a> {
         Ok(changed)
     }
 
-    /// Returns false if the host is as the line says. It need not be a member then, and need not answer.
+    /// Plans the protection of one host, and returns whether it changes. A host that is already as the line says need not be a member, and
+    /// need not answer.
     fn plan_host(&mut self, stored: &Stored, protect: &Protect, host: &str) -> Result<bool, PlanError> {
         let earlier = self.state.hosts.get(host);
         if earlier.is_some_and(|earlier| *earlier == protection_of(protect, &earlier.ssh)) {
@@ -178,7 +187,7 @@ impl<'a> Planner<'a> {
         self.plan.put(marked, Some(stored));
     }
 
-    /// Returns the lines that add or change a rule.
+    /// Plans the lines with `allow` and `deny`, and removes the stored rules without a line. Returns the lines that add or change a rule.
     fn plan_rules(&mut self) -> Result<Vec<(&'a Rules, Ends)>, PlanError> {
         let mut named: BTreeMap<String, Numbered<Wanted<'_>>> = BTreeMap::new();
         let (mut changed, mut prepared) = (Vec::new(), BTreeSet::new());
@@ -205,11 +214,12 @@ impl<'a> Planner<'a> {
                     }
                 }
             }
+
             if new.is_empty() && !self.lines_of_changed_lists.contains(line) {
                 continue;
             }
             let ends = on_line(*line, rules.common.ends(&|name| self.meaning(name)))?;
-            // This reads all endpoints, and depends neither on the ports nor on the addresses of the other end.
+            // `prepare` reads all endpoints, so it runs only once for rules that differ just in their ports and remote peers.
             if prepared.insert(rules.common.without_ports_and_addresses().command()) {
                 on_line(*line, rules.prepare(self.source, &mut self.plan, &ends, self.facts))?;
             }
@@ -219,6 +229,7 @@ impl<'a> Planner<'a> {
             on_line(*line, rules.state(&ends, &mut self.plan))?;
             changed.push((rules, ends));
         }
+
         // Nothing is looked up here, so a mistyped host would otherwise pass without a sign.
         let from_dns: BTreeSet<&String> = changed.iter().flat_map(|(_, ends)| &ends.other.domains).collect();
         if !from_dns.is_empty() {
@@ -228,6 +239,7 @@ impl<'a> Planner<'a> {
                 format!("these names are no hosts and no lists, and are taken from DNS: {names}"),
             );
         }
+
         for (_, rule) in self.state.rules.iter().filter(|(name, _)| !named.contains_key(**name)) {
             self.remove_rule(rule)?;
         }
@@ -240,12 +252,13 @@ impl<'a> Planner<'a> {
         Some(Wanted { options: rule.options, comment })
     }
 
-    /// A name that the stored rule takes from DNS, although a host or a list has it now.
+    /// A name that the stored rule treats as a DNS name, although a host or a list has since got that name. Such a rule must be rewritten.
     fn name_that_has_left_dns(&self, key: &ResourceKey) -> Option<&'a String> {
         let mut names = self.state.rules.get(key.name.as_str())?.policy.domains();
         names.find(|name| matches!(self.meaning(name), Ok(Meaning::Host | Meaning::List)))
     }
 
+    /// Whether a name is a host, a list or a DNS name, once the lists of the file are stored.
     fn meaning(&self, name: &str) -> Result<Meaning, PlanError> {
         let list = list_name(name);
         let is_blocked = match (self.file.lists.get(list), self.state.lists.get(list)) {
@@ -275,7 +288,8 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    /// The periods with an end stay. The removal is not stated, because the file names all rules that remain.
+    /// Removes the permanent period of a rule, and keeps those with an end. The removal is no `StatedRule`, because the file names all
+    /// rules that remain.
     fn remove_rule(&mut self, PermanentRule { id, policy, .. }: &PermanentRule<'_>) -> Result<(), PlanError> {
         let mut periods = Periods::of(policy);
         periods.remove_ended(self.facts.now);
@@ -356,7 +370,8 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    /// Ends the downloads that the file does not have. A list from a file stays, because an export cannot restore it.
+    /// Removes the lists with URLs that the file does not have. A list that came from a file stays, because an export cannot restore its
+    /// content.
     fn remove_lists(&mut self, stored_lines: &Lines<'_>) -> Result<(), PlanError> {
         let named = self.file.rules.iter().flat_map(|rules| rules.value.common.names());
         let named: BTreeSet<&str> = named.map(|name| list_name(name)).collect();
@@ -392,12 +407,14 @@ impl<'a> Planner<'a> {
         if !self.plan.is_change() {
             return Ok(());
         }
+
         let fleet = Fleet::read(self.source, &self.plan, self.facts.now)?;
         let changed = fleet.hosts.iter().filter(|host| host.is_of_protect() && hosts.contains(&host.name));
         let changed: Vec<_> = changed.collect();
         ssh::check_earlier_rules(&fleet, &changed, &mut self.plan)?;
         let enforcing: Vec<_> = fleet.hosts.iter().filter(|host| !host.is_open).collect();
         fleet::warn_of_gaps(&enforcing, &mut self.plan);
+
         for (rules, ends) in rules.iter().take(COMPARED_MAX) {
             rules.compare(&fleet, self.facts, ends, &mut self.plan)?;
         }
@@ -417,11 +434,13 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
+    /// Calculates the difference, refuses one that the user has not agreed to, and adds the warnings about what stays.
     fn finish(mut self) -> Result<ObjectPlan, PlanError> {
         let after = self.objects.state(&self.plan);
         let mut difference = difference(self.state, &after);
         let mut left_alone = Vec::from_iter(left_alone(&after).into_iter().map(Message::from));
         left_alone.extend(kept_lists::warnings(self.file, &after));
+
         // A download can have another content each time, and its URL is in a line of its own.
         if let Some(agreed) = &self.file.agreed
             && let Some(line) = difference.iter().find(|line| !agreed.contains(&line.to_string()))
@@ -432,6 +451,7 @@ impl<'a> Planner<'a> {
             .into());
         }
         difference.extend(self.new_contents.iter().map(|content| Sign::Changed.line(content)));
+
         for message in left_alone {
             self.plan.warn(WarningReason::Kept, message);
         }
@@ -439,6 +459,7 @@ impl<'a> Planner<'a> {
             self.plan
                 .warn(WarningReason::Kept, "the changes of the open trial are not compared with the file");
         }
+
         let count = |sign| difference.iter().filter(|line| line.sign == sign).count();
         let counts = format!("{} added, {} removed", count(Sign::Added), count(Sign::Removed));
         self.plan.results = vec![ResultLine::new(ResultAction::Sync, counts, self.plan.is_change())];

@@ -1,4 +1,7 @@
-//! Rules for the packets that stay within a bridge. These need no forwarding, but meet the rules only with the module br_netfilter.
+//! Warns if a rule with `--forward` is meant for packets that stay within a bridge, such as those between two virtual machines on `vmbr0`.
+//!
+//! The host does not route such packets, so they need no IP forwarding. But they meet the rules only if the kernel module br_netfilter is
+//! active for the bridge, which is then *filtered*.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +18,7 @@ use crate::rule::id::RuleId;
 use crate::text::{NAMED_MAX, first_names};
 
 impl NetworkCheck<'_> {
-    /// Whether the rule is meant for the packets within a bridge of the host, so that nobody must be told to switch forwarding on.
+    /// Whether the rule is meant for the packets within a bridge of the host. If so, the advice to switch forwarding on would be wrong.
     pub(super) fn is_for_bridge(&self, id: &RuleId, host: &Host<'_>) -> bool {
         let is_filtered_without_guests = |(name, family)| {
             let has_guests = host.scope.as_ref().is_some_and(|scope| scope.bridge(name).is_some());

@@ -1,6 +1,7 @@
-//! Compares a new rule with the networks of its hosts. If it misses the packets that its author probably means, a warning has the
-//! command that matches them. `translated` does so for the ports that a host publishes by NAT, and `bridged` for
-//! the packets within a bridge.
+//! Compares a new `allow` or `deny` with the networks of its hosts. If the rule misses the packets that its author probably means, a
+//! warning suggests the command that matches them. For example, `--on eth0` matches nothing if eth0 is a port of `br0`.
+//!
+//! `translated` has the checks for ports that a host publishes by NAT, and `bridged` those for the packets within a bridge.
 
 mod bridged;
 mod translated;
@@ -38,7 +39,7 @@ const COMPARED_MAX: usize = 64;
 pub(super) struct NetworkCheck<'a> {
     ids: &'a [RuleId],
     ends: &'a Ends,
-    /// The flags for the options of the command, which each advice keeps.
+    /// The flags for the options of the command, which each suggested command repeats.
     options: Vec<String>,
     hosts: Vec<Host<'a>>,
     /// Whether each of the hosts has described its network.
@@ -53,7 +54,7 @@ struct Host<'a> {
     scope: Option<Scope>,
     /// The setting `interfacePrefix`.
     prefixes: &'a str,
-    /// Empty if it is not known.
+    /// The protocols and ports on which the host listens. Empty if they are not known.
     listening: BTreeSet<(u8, u16)>,
 }
 
@@ -88,11 +89,13 @@ impl<'a> NetworkCheck<'a> {
         Ok(check)
     }
 
+    /// Adds the warnings that need only the networks of the hosts.
     pub(super) fn run(&self, plan: &mut ObjectPlan) {
         let Some(id) = self.ids.first() else { return };
         if id.action == Action::Allow {
             self.other_firewalls(plan);
         }
+
         let learns = id.direction == PolicyType::Egress && !self.ends.other.domains.is_empty();
         for host in self.hosts.iter().filter(|host| learns && host.network.lacks_queue) {
             let message = format!(
@@ -102,6 +105,7 @@ impl<'a> NetworkCheck<'a> {
             );
             plan.warn(WarningReason::ClosesMore, message);
         }
+
         let leaving = id.forward.iter().flat_map(|forward| &forward.out_on);
         for pattern in id.on.iter().chain(leaving) {
             self.interface(id, pattern, plan);
@@ -114,6 +118,7 @@ impl<'a> NetworkCheck<'a> {
         for net in self.ends.own.nets.iter().take(COMPARED_MAX) {
             self.own_address(id, *net, plan);
         }
+
         if id.direction == PolicyType::Egress {
             return;
         }
@@ -123,6 +128,7 @@ impl<'a> NetworkCheck<'a> {
         self.translated_ports(plan);
     }
 
+    /// Warns if the forward chain of another table, such as Docker's, would drop the allowed connections.
     pub(super) fn forward_policies(&self, fleet: &Fleet<'_>, plan: &mut ObjectPlan) -> Result<(), PlanError> {
         let arriving =
             self.ids.iter().filter(|id| id.direction == PolicyType::Ingress && id.action == Action::Allow);
@@ -163,7 +169,8 @@ impl<'a> NetworkCheck<'a> {
         Ok(())
     }
 
-    /// All hosts get a rule that names its servers by address, but it concerns only those that have the address.
+    /// Warns of other firewalls that can still drop the connections. All hosts get a rule that names its servers by address, but only those
+    /// that have the address are checked.
     fn other_firewalls(&self, plan: &mut ObjectPlan) {
         let named = &self.ends.own.nets;
         let is_meant =
@@ -186,12 +193,14 @@ impl<'a> NetworkCheck<'a> {
         }
     }
 
+    /// Warns that a `deny` does not close the host's DNS and DHCP for its guests.
     fn services_for_guests(&self, id: &RuleId, plan: &mut ObjectPlan) {
         let is_denied =
             |(protocol, port): &(u8, u16)| self.ids.iter().any(|id| id.ports.has_number(*protocol, *port));
         if id.ports != Ports::Any && !BRIDGE_SERVICES.iter().any(is_denied) {
             return;
         }
+
         let mut bridges = BTreeSet::new();
         for host in &self.hosts {
             let Some(scope) = &host.scope else { continue };
@@ -209,6 +218,7 @@ impl<'a> NetworkCheck<'a> {
         }
     }
 
+    /// Warns if an interface in `--on` or `--out-on` matches no packet, because it is absent, was renamed, or is a port of a bridge.
     fn interface(&self, id: &RuleId, pattern: &str, plan: &mut ObjectPlan) {
         if pattern == LOOPBACK && self.hosts.iter().any(|host| host.scope.is_some()) {
             plan.warn(
@@ -216,6 +226,8 @@ impl<'a> NetworkCheck<'a> {
                 "a protected host does not filter lo, so the rule matches nothing there",
             );
         }
+
+        // Group the hosts by the reason, so that each reason gives one warning.
         let mut lacking: Vec<&Host<'_>> = Vec::new();
         let mut replaced: BTreeMap<(&str, &str), BTreeSet<&str>> = BTreeMap::new();
         let mut of_containers: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
@@ -241,6 +253,7 @@ impl<'a> NetworkCheck<'a> {
             };
             replaced.entry(replacement).or_default().insert(host.name);
         }
+
         for ((relation, name), hosts) in replaced {
             let mut better = id.clone();
             let leaving = better.forward.iter_mut().flat_map(|forward| &mut forward.out_on);
@@ -254,6 +267,7 @@ impl<'a> NetworkCheck<'a> {
             .then(command);
             plan.warn(WarningReason::NoMatch, message);
         }
+
         for (advice, hosts) in of_containers.into_iter().take(NAMED_MAX) {
             let hosts = first_names(hosts, NAMED_MAX);
             let message = format!(
@@ -261,6 +275,7 @@ impl<'a> NetworkCheck<'a> {
             );
             plan.warn(WarningReason::NoMatch, message);
         }
+
         if let Some(first) = lacking.first() {
             let hosts = first_names(lacking.iter().map(|host| host.name), NAMED_MAX);
             let message = format!(
@@ -272,6 +287,7 @@ impl<'a> NetworkCheck<'a> {
         }
     }
 
+    /// Warns if the kernel of a host does not forward the packets of a rule with `--forward`.
     fn forwarding(&self, id: &RuleId, plan: &mut ObjectPlan) {
         let nets = || self.ends.other.nets.iter().chain(&self.ends.forwarded_to.nets);
         let forwards = |network: &HostNetwork| match nets().next() {
@@ -304,7 +320,8 @@ impl<'a> NetworkCheck<'a> {
         );
     }
 
-    /// A host does not forward its own connections. Another host of the rule may forward them.
+    /// Warns if a rule with `--forward` names its own host as the client or the server, because a host does not forward its own
+    /// connections. With several hosts, another one may forward them, so there is no warning.
     fn forwarded_ends(&self, id: &RuleId, plan: &mut ObjectPlan) {
         let ([host], Some(Forward { to, out_on })) = (&self.hosts[..], &id.forward) else { return };
         let own_part = |peers: &Peers| {
@@ -315,6 +332,7 @@ impl<'a> NetworkCheck<'a> {
                 |net: &&IpNet| net.prefix_len() == net.max_prefix_len() && host.network.is_own(net.addr());
             peers.nets.iter().take(COMPARED_MAX).find(is_own).map(|net| Peers::of_nets([*net]))
         };
+
         let better = if let Some(own) = own_part(to) {
             RuleId { own, forward: None, ..id.clone() }
         } else if let Some(own) = own_part(&id.other) {
@@ -329,6 +347,7 @@ impl<'a> NetworkCheck<'a> {
         } else {
             return;
         };
+
         let command = self.for_all_ports(&better);
         let message = Message::from(format!(
             "{} does not forward its own connections, so the rule matches nothing for {}; use: ",
@@ -338,7 +357,8 @@ impl<'a> NetworkCheck<'a> {
         plan.warn(WarningReason::NoMatch, message);
     }
 
-    /// Checks an address that stands for the hosts that enforce the rule.
+    /// Checks an address that names the enforcing hosts, as in `--to 10.0.0.5`. Warns if no host has it, or if it is the network of a
+    /// host's guests.
     fn own_address(&self, id: &RuleId, net: IpNet, plan: &mut ObjectPlan) {
         let text = net_text(&net);
         let mut is_known = false;
@@ -346,12 +366,9 @@ impl<'a> NetworkCheck<'a> {
             is_known |= host.has_address_in(net) || host.network.is_group(net.addr());
             // `load_balancer` has better advice for such an address.
             is_known |= id.direction == PolicyType::Ingress && self.load_balancer(id, host).is_some();
-            let inside: BTreeSet<&str> = host
-                .network
-                .links()
-                .filter(|(_, own)| net.contains(&own.addr()))
-                .map(|(name, _)| name)
-                .collect();
+
+            let inside = host.network.links().filter(|(_, own)| net.contains(&own.addr()));
+            let inside = BTreeSet::from_iter(inside.map(|(name, _)| name));
             let [interface] = Vec::from_iter(inside)[..] else { continue };
             let has_guests = host.scope.as_ref().is_some_and(|scope| scope.bridge(interface).is_some());
             if has_guests && net.prefix_len() < net.max_prefix_len() {
@@ -366,6 +383,7 @@ impl<'a> NetworkCheck<'a> {
                 self.other_interfaces(id, net, host, interface, plan);
             }
         }
+
         if is_known || self.hosts.is_empty() {
             return;
         }
@@ -374,6 +392,7 @@ impl<'a> NetworkCheck<'a> {
         if nearest.is_none() && !self.knows_all {
             return;
         }
+
         let advice = if let Some(router) = nearest.or_else(|| routers().next()) {
             let command = self.for_all_ports(&forwarded(id, Peers::of_nets([net]), router.name));
             Message::from(format!("for the connections that {} forwards: ", router.name)).then(command)
@@ -394,7 +413,8 @@ impl<'a> NetworkCheck<'a> {
         plan.warn(WarningReason::NoMatch, message);
     }
 
-    /// Linux accepts the packets for each of its addresses at each interface.
+    /// Warns that `allow --to ADDRESS` also admits clients at the host's other interfaces. Linux accepts the packets for each of its
+    /// addresses at each interface.
     fn other_interfaces(
         &self,
         id: &RuleId,
@@ -435,7 +455,7 @@ impl<'a> NetworkCheck<'a> {
         }
     }
 
-    /// The command for a rule with all ports of this one.
+    /// The command for the suggested rule `id`, with all ports and options of the user's command.
     fn for_all_ports(&self, id: &RuleId) -> Message {
         let mut arguments = id.arguments();
         arguments.splice(1..2, self.ids.iter().map(|id| id.ports.to_string()));

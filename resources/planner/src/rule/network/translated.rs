@@ -1,6 +1,8 @@
-//! Warns of a rule that misses a port which a host publishes by NAT, because it names the other side of the translation.
+//! Warns of a rule that misses a published port because it names the wrong side of the NAT. For example, after `docker run -p 8080:80`,
+//! `allow 80/tcp` has no effect on the container, and the warning suggests `allow 8080/tcp`.
 //!
-//! The advice names the address that clients dial. The pods and containers behind it get new addresses when they are replaced.
+//! A suggested rule names the address and the port that clients *dial*, which are those before NAT. The pods and containers behind them get
+//! new addresses when they are replaced.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +37,8 @@ impl NetworkCheck<'_> {
         self.unknown_addresses(plan);
     }
 
-    /// The rules of a host do not apply to a port that it publishes at an address that it does not have.
+    /// The warning for a port that the host publishes at an address that it does not have, such as that of a load balancer. A plain rule
+    /// does not apply there, so the warning suggests `--address`.
     pub(super) fn load_balancer(&self, id: &RuleId, host: &Host<'_>) -> Option<Message> {
         let named = &self.ends.own.nets;
         if named.is_empty()
@@ -77,12 +80,8 @@ impl NetworkCheck<'_> {
                 && id.forward.is_none()
                 && !id.has_address()
         };
-        let ids = self
-            .ids
-            .iter()
-            .take(COMPARED_MAX)
-            .filter(is_plain)
-            .filter(|id| id.ports != Ports::Any && self.ends.own.nets.is_empty());
+        let plain = self.ids.iter().take(COMPARED_MAX).filter(is_plain);
+        let ids = plain.filter(|id| id.ports != Ports::Any && self.ends.own.nets.is_empty());
 
         for id in ids {
             let is_unwarned = |host: &&Host<'_>| {
@@ -106,7 +105,8 @@ impl NetworkCheck<'_> {
         Ok(())
     }
 
-    /// A protected host decides before the translation.
+    /// The warning for a rule that names the port of a container. A protected host decides before the translation, so it needs the
+    /// published port.
     fn port_of_container(&self, id: &RuleId, host: &Host<'_>) -> Option<Message> {
         let named = &self.ends.own.nets;
         let is_named =
@@ -126,7 +126,7 @@ impl NetworkCheck<'_> {
         Some(Message::from(problem).then(self.command(better.arguments())))
     }
 
-    /// A rule for forwarded connections sees their address and port after the translation.
+    /// The warning for a rule with `--forward` that names the address or the port before NAT. Such a rule sees them after the translation.
     fn before_translation(&self, id: &RuleId, host: &Host<'_>) -> Option<Message> {
         let forward = id.forward.as_ref()?;
         let named = &self.ends.forwarded_to.nets;
@@ -152,7 +152,7 @@ impl NetworkCheck<'_> {
         Some(Message::from(problem).then(self.command(better.arguments())))
     }
 
-    /// A rule with `--address` sees the port that the client dials, and not that of the pod.
+    /// The warning for a rule with `--address` that names the port of the pod. Such a rule sees the port that the client dials.
     fn port_behind_address(&self, id: &RuleId, host: &Host<'_>) -> Option<Message> {
         let named = Vec::from_iter(id.address.nets.iter().copied());
         let has_address = named.iter().take(COMPARED_MAX).any(|net| host.has_address_in(*net));
@@ -173,7 +173,7 @@ impl NetworkCheck<'_> {
         Some(Message::from(problem).then(self.command(better.arguments())))
     }
 
-    /// A mistyped `--address` would leave a service open, or closed, without a word.
+    /// Warns of each `--address` that no host has or translates. A typing error would otherwise leave a service open, or closed, unnoticed.
     fn unknown_addresses(&self, plan: &mut ObjectPlan) {
         let Some(id) = self.ids.first().filter(|_| self.knows_all && !self.hosts.is_empty()) else { return };
         let is_unknown = |net: &&IpNet| !self.hosts.iter().any(|host| host.receives(**net));
@@ -209,6 +209,7 @@ impl Host<'_> {
         self.has_address_in(net) || self.network.nat.iter().any(translates)
     }
 
+    /// Whether other machines are likely to dial this port. Only pods dial a ClusterIP.
     fn is_for_other_machines(&self, published: &Published) -> bool {
         published.at.is_none_or(|at| !self.network.is_cluster_ip(at))
     }
