@@ -1,6 +1,8 @@
 //! Command: `protect`, `allow`, `block` and the other commands that need no manifest, as a client sends them to a node.
 //!
 //! It can only be created, and is not stored. The crate `appliance-planner` gives it its meaning.
+//!
+//! The comments inside `object!` are the descriptions of the fields in the OpenAPI document.
 
 use serde_json::{Map, Value};
 

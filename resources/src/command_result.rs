@@ -1,4 +1,5 @@
-//! What a command has done, as data.
+//! What a command has done, as data. For example, `allow 443/tcp` returns a [`ResultLine`] with the action `Allow`, whose subject describes
+//! the rule. A [`DifferenceLine`] is one line of a preview, such as `+ allow 443/tcp --to web1`.
 //!
 //! `Display` gives the released texts of `messages` and `difference`, which scripts read. A terminal has its own words for the same data.
 
@@ -116,7 +117,7 @@ impl ResultLine {
         self
     }
 
-    /// The released words before the subject.
+    /// The words that stand before the subject in a pipe. Scripts read them, so they must not change.
     pub fn label(&self) -> &'static str {
         let either = |changed, unchanged| if self.changed { changed } else { unchanged };
 
@@ -145,7 +146,8 @@ impl ResultLine {
         }
     }
 
-    /// The subject with its periods, such as `80/tcp, rejected, until TIME; then without an option`. `end_text` words each end.
+    /// The subject with its periods, such as `80/tcp, rejected, until TIME; then without an option`. `end_text` formats the end time of
+    /// each period.
     pub fn details(&self, end_text: &dyn Fn(&str) -> String) -> String {
         let mut text = self.subject.clone();
         for (index, ResultPeriod { option, end }) in self.periods.iter().enumerate() {

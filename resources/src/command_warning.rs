@@ -3,7 +3,7 @@
 use crate::Message;
 use crate::schema::{object, string_enum};
 
-/// Upper limit for the warnings with one reason. More would hide those with another.
+/// Upper limit for the warnings with the same reason, so that they do not hide the warnings with other reasons.
 const WARNINGS_MAX: usize = 16;
 
 object! {
@@ -66,7 +66,7 @@ string_enum! {
 }
 
 impl CommandWarning {
-    /// A warning for clients of all versions.
+    /// Creates a warning with both forms of its text: the parts, and the plain text that older clients read.
     pub fn new(reason: WarningReason, message: impl Into<Message>) -> CommandWarning {
         let parts = message.into();
         CommandWarning { reason, message: parts.to_string(), parts, ..CommandWarning::default() }

@@ -68,8 +68,9 @@ impl AnyResource {
         decode(value, unknown, Spelling::Exact)
     }
 
-    /// Decodes an object as this version writes it, with the same result as [`AnyResource::from_value`] in less time. `None` for all
-    /// other texts. Only the objects of these kinds are so many that the time matters.
+    /// A fast path for reading the store: decodes JSON text directly, with the same result as [`AnyResource::from_value`].
+    ///
+    /// It covers only the kinds that have many objects, and only valid text as this version writes it. Otherwise it returns `None`.
     pub fn from_stored(kind: Kind, json: &[u8]) -> Option<AnyResource> {
         let decode: fn(&str) -> serde_json::Result<AnyResource> = match kind {
             Kind::GlobalNetworkPolicy => {
@@ -80,6 +81,7 @@ impl AnyResource {
             Kind::HostEndpoint => |text| serde_json::from_str(text).map(AnyResource::HostEndpoint),
             _ => return None,
         };
+
         let text = str::from_utf8(json).ok()?;
         let head = [r#"{"kind":""#, kind.name(), r#"","apiVersion":""#, kind.api_version(), "\""];
         head.into_iter().try_fold(text, |rest, part| rest.strip_prefix(part))?;
@@ -94,6 +96,7 @@ pub(crate) fn decode(value: Value, unknown: Unknown, spelling: Spelling) -> Resu
     let findings = schema::check(&mut object, AnyResource::fields(kind), spelling);
     let name = object.get("metadata").and_then(|metadata| metadata.get("name")).and_then(Value::as_str);
     let name = name.unwrap_or_default().to_owned();
+
     if unknown == Unknown::Refuse && !findings.unknown.is_empty() {
         let fields = findings.unknown.iter().map(UnknownField::path).collect();
         return Err(DecodeError::UnknownFields { kind, name, fields });
@@ -102,6 +105,7 @@ pub(crate) fn decode(value: Value, unknown: Unknown, spelling: Spelling) -> Resu
         let errors = add_validation_errors(kind, object, findings.errors);
         return Err(DecodeError::Invalid { kind, name, errors });
     }
+
     let mut resource = AnyResource::deserialize(kind, Value::Object(object)).map_err(|error| {
         // This happens only if the schema and the type of the kind differ.
         let mut errors = FieldErrors::default();
@@ -120,6 +124,7 @@ fn add_validation_errors(kind: Kind, object: Map<String, Value>, mut errors: Fie
     let Ok(mut resource) = AnyResource::deserialize(kind, Value::Object(object)) else { return errors };
     resource.set_defaults();
     let Err(others) = resource.validate_write(None) else { return errors };
+
     let unreliable: Vec<String> =
         errors.0.iter().map(|error| unreliable_part(&error.path).to_owned()).collect();
     let is_unreliable = |path: &str| {
@@ -130,9 +135,9 @@ fn add_validation_errors(kind: Kind, object: Map<String, Value>, mut errors: Fie
         error.cause == Cause::Required
             && matches!(error.path.as_str(), "metadata.name" | "metadata.namespace")
     };
-    errors
-        .0
-        .extend(others.0.into_iter().filter(|error| !is_unreliable(&error.path) && !may_be_set_later(error)));
+
+    let is_certain = |error: &FieldError| !is_unreliable(&error.path) && !may_be_set_later(error);
+    errors.0.extend(others.0.into_iter().filter(is_certain));
     errors
 }
 

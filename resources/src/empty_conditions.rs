@@ -20,7 +20,7 @@ pub fn find(kind: Kind, object: &Value) -> Vec<FieldWarning> {
 }
 
 fn search(kind: Kind, value: &Value, shape: &Shape, path: &str, warnings: &mut Vec<FieldWarning>) {
-    // Most values have nothing empty, and need no paths.
+    // Most values contain nothing empty. Returning early saves building the paths of their fields.
     if warnings.len() >= WARNINGS_MAX || !contains_empty(value) {
         return;
     }

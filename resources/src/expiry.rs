@@ -1,4 +1,4 @@
-//! The time at which a rule or a block ends. It is a time of day, so it does not begin again when a host restarts.
+//! The time at which a rule or a block ends. It is an absolute time and not a duration, so a restart of the host does not extend it.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,10 +12,10 @@ use crate::labels::Labels;
 /// The annotation of a rule or a block with its [`Time`].
 pub const EXPIRES: &str = "appliance/expires";
 
-/// This program is newer, so a clock that shows an earlier time is wrong.
+/// A date before the release of this program. A clock that shows an earlier time is not set correctly.
 pub const EARLIEST: OffsetDateTime = datetime!(2026-11-01 0:00 UTC);
 
-/// The kernel counts nanoseconds in 63 bits.
+/// The latest end that is accepted. The kernel counts nanoseconds in 63 bits, which overflow in the year 2262.
 pub(crate) const LATEST: OffsetDateTime = datetime!(2200-12-31 23:59:59 UTC);
 const YEAR_MAX: i32 = LATEST.year();
 

@@ -2,6 +2,10 @@
 //!
 //! A printer colours a command, keeps it in a form that can be pasted, and omits a hint that does not fit the user's command. It finds
 //! them by their type and never by their words, so every sentence can be reworded.
+//!
+//! A message has two forms. The *released* text is what scripts read from a pipe or from the API, and must not change. The text *for
+//! people* is what a terminal shows. For example, `Message::from("To see the clients: ").ctl("drops")` ends with `appliance ctl drops` in
+//! the first form, and with `appliance drops` in the second.
 
 use std::fmt;
 
@@ -107,7 +111,7 @@ impl Message {
         self.either(format!("\"appliance ctl {arguments}\""), format!("\"appliance {arguments}\""))
     }
 
-    /// Appends words that scripts read from a pipe, and for which people get better ones.
+    /// Appends a text with two forms: `released` for scripts, and `for_people` for a terminal.
     pub fn either(self, released: impl Into<String>, for_people: impl Into<String>) -> Message {
         self.with(Part { released: Some(released.into()), ..Part::new(for_people, Style::Prose) })
     }

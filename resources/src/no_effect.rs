@@ -1,4 +1,6 @@
 //! Finds the rules and settings of one object that are valid, but can have no effect, whatever the other objects are.
+//!
+//! The results are warnings. Examples are a rule after one that already allows everything, and a setting that only Calico's programs use.
 
 use crate::{
     field_error::{FieldWarning, WARNINGS_MAX},
@@ -21,6 +23,7 @@ pub fn rules(resource: &AnyResource, comparer: &Comparer) -> Vec<FieldWarning> {
         (_, Some(policy)) => (&policy.ingress, &policy.egress, &policy.types[..]),
         _ => return Vec::new(),
     };
+
     let mut warnings = Vec::new();
     for (direction, rules) in [(PolicyType::Ingress, ingress), (PolicyType::Egress, egress)] {
         let path = direction.rules_path();
@@ -47,6 +50,7 @@ fn unknown_option(path: &str, rules: &[Rule]) -> Option<FieldWarning> {
     })
 }
 
+/// Warns of each rule that contradicts itself, or whose packets an earlier rule decides.
 fn useless_rules(path: &str, rules: &[Rule], comparer: &Comparer) -> Vec<FieldWarning> {
     let rules: Vec<Conditions<'_>> = rules.iter().map(Conditions::new).collect();
     let warning = |(index, rule): (usize, &Conditions<'_>)| {
@@ -58,13 +62,9 @@ fn useless_rules(path: &str, rules: &[Rule], comparer: &Comparer) -> Vec<FieldWa
         });
         text.map(|text| FieldWarning::new(format!("{path}[{index}]"), text))
     };
-    rules
-        .iter()
-        .enumerate()
-        .take_while(|_| !comparer.is_exhausted())
-        .filter_map(warning)
-        .take(WARNINGS_MAX)
-        .collect()
+
+    let compared = rules.iter().enumerate().take_while(|_| !comparer.is_exhausted());
+    compared.filter_map(warning).take(WARNINGS_MAX).collect()
 }
 
 /// The settings that no host of this cluster uses.
@@ -85,6 +85,7 @@ fn felix_settings(spec: &FelixConfigurationSpec) -> Vec<FieldWarning> {
     ];
     let typed = typed.into_iter().filter_map(|(name, is_set)| is_set.then_some(name));
     let mut warnings: Vec<FieldWarning> = spec.stored_settings().chain(typed).map(only_stored).collect();
+
     for (name, ports) in [
         ("failsafeInboundHostPorts", &spec.failsafe_inbound_host_ports),
         ("failsafeOutboundHostPorts", &spec.failsafe_outbound_host_ports),
@@ -94,6 +95,7 @@ fn felix_settings(spec: &FelixConfigurationSpec) -> Vec<FieldWarning> {
             FieldWarning::new(format!("spec.{name}[{index}]"), "has no effect: 0 is not a port")
         }));
     }
+
     let mut prefixes =
         spec.interface_prefix.iter().flat_map(|list| list.split(',')).filter(|prefix| !prefix.is_empty());
     if let Some(prefix) = prefixes.find(|prefix| name::interface(prefix).is_err()) {

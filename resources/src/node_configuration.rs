@@ -102,7 +102,8 @@ fn selects(configuration: &FelixConfiguration, labels: &Labels) -> bool {
     !selector.trim().is_empty() && Selector::from_str(selector).is_ok_and(|selector| selector.matches(labels))
 }
 
-/// `protect` can write 50,000 failsafe ports, which are too many for a merge as JSON.
+/// A copy with an empty list of inbound failsafe ports. `protect` can write 50,000 of them, which are too many for a merge as JSON, so
+/// [`for_node`] copies that list separately.
 fn with_empty_inbound_ports(spec: &FelixConfigurationSpec) -> FelixConfigurationSpec {
     let mut spec = spec.clone();
     if let Some(ports) = &mut spec.failsafe_inbound_host_ports {

@@ -1,4 +1,4 @@
-//! The definitions of the kinds in OpenAPI documents, from the same data as the check.
+//! Generates the OpenAPI definition of each kind, which `kubectl explain` shows. It uses the same schema as the check of incoming objects.
 
 use serde_json::{Map, Value, json};
 

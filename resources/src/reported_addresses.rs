@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::address::is_link_local_v6;
 use crate::{AnyResource, HostEndpoint, kinds::host_endpoint::ANY_INTERFACE};
 
-/// The addresses of one host that count. Without a limit, one wrong host could fill the sets of all others.
+/// Upper limit for the addresses of one host. Without it, one faulty host could fill the address sets of all others.
 pub const REPORTED_ADDRESSES_MAX: usize = 256;
 
 /// Upper limit for the link-local addresses of an interface. It has a second one if that is a floating address.
@@ -66,7 +66,8 @@ impl InterfaceAddresses {
     }
 }
 
-/// Link-local addresses are the same on many links, so they do not identify a host.
+/// Whether an address can identify a host to others. Loopback, multicast, broadcast and unspecified addresses cannot, and neither can
+/// link-local ones, which are the same on many links.
 pub fn is_visible_to_others(address: &IpAddr) -> bool {
     let is_link_local = match address {
         IpAddr::V4(address) => address.is_link_local() || address.is_broadcast(),
@@ -132,8 +133,10 @@ impl ReportedAddresses {
         interfaces.flatten().copied().filter(is_link_local_v6).collect()
     }
 
-    /// The link-local addresses of a protected host as another host with these `links` sees them, each with the interface there. Two
-    /// interfaces count as being on one link if the network of one has an address of the other.
+    /// The link-local addresses of the protected host `peer` that another host can see, each with the interface at which it sees them.
+    /// `links` are the addresses of that other host.
+    ///
+    /// Two interfaces count as being on one link if the network of one contains an address of the other.
     pub fn on_links<'a>(&self, peer: &HostEndpoint, links: &'a Links) -> BTreeSet<(IpAddr, &'a str)> {
         let reported = self.0.get(&peer.spec.node).filter(|_| peer.is_protected());
 

@@ -1,8 +1,9 @@
-//! The names of services and protocols that mean the same on every host.
+//! The built-in names of services and protocols that commands accept, such as `https` for 443/tcp and `vrrp` for protocol 112. Unlike the
+//! names in `/etc/services`, they mean the same on every host.
 
 use crate::ProtocolName;
 
-/// The names, with their ports.
+/// The services, separated by semicolons. Each has its names, then `=` and its ports. A port without a protocol is both TCP and UDP.
 const SERVICES: &str = "ssh openssh=22/tcp; http www=80/tcp; https=443/tcp; http3 quic=443/udp; dns domain=53; smtp=25/tcp; \
     submission=587/tcp; submissions smtps=465/tcp; imap=143/tcp; imaps=993/tcp; pop3=110/tcp; pop3s=995/tcp; ftp=21/tcp; telnet=23/tcp; \
     dhcp bootps=67/udp; tftp=69/udp; ntp=123/udp; snmp=161/udp; bgp=179/tcp; ldap=389/tcp; ldaps=636/tcp; smb samba=445/tcp; \

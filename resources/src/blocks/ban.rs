@@ -1,8 +1,8 @@
-//! Bans: blocks of one address, or of one IPv6 /64, that a program owns.
+//! Bans: blocks of one address, or of one IPv6 /64, that a program such as fail2ban has requested. That program is the ban's *owner*.
 //!
-//! A ban is stored as any other [block](crate::blocks), and its name has the address and the owner:
-//! `block-203.0.113.7.abe067-fail2ban-web1-sshd`. A public server has very many, so nodes keep no decoded objects for them, and
-//! find them by name.
+//! A ban is stored as any other [block](crate::blocks). Its name has the address, a hash of the owner, and the owner's words:
+//! `block-203.0.113.7.abe067-fail2ban-web1-sshd`. A public server has very many bans, so nodes keep no decoded objects for them, and find
+//! them by name.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -16,7 +16,7 @@ use crate::rule::cidr::{net_text, parse_net};
 /// The beginning of the name of each block that `ctl block ADDRESS` writes.
 pub const NAME_PREFIX: &str = "block-";
 
-/// The owner in a name begins with so many hexadecimal digits of its hash.
+/// The number of hexadecimal digits in the owner's hash, which is `abe067` in the example above.
 pub const OWNER_HASH_DIGITS: usize = 6;
 
 /// One client usually has all addresses of such an IPv6 network.
@@ -32,13 +32,15 @@ pub struct Ban {
 }
 
 impl Ban {
-    /// The ban that a GlobalNetworkSet is. `None` if the set is no plain block of the address in its name.
+    /// Reads a ban from the metadata and the networks of a GlobalNetworkSet. `None` unless the set blocks exactly the address in its name,
+    /// on all hosts, and is neither part of a list nor has finalizers.
     pub fn new(metadata: &ObjectMeta, nets: &[String]) -> Option<Ban> {
         let ObjectMeta { name, labels, annotations, finalizers, .. } = metadata;
         let is_special = labels.contains_key(LIST) || annotations.contains_key(ONLY_ON);
         if !labels.contains_key(BLOCK) || is_special || !finalizers.is_empty() {
             return None;
         }
+
         let ([only], Some(net)) = (nets, net_in_name(name)) else { return None };
         (parse_net(only) == Some(net)).then_some(Ban { net, end: Time::of(annotations) })
     }
@@ -67,12 +69,13 @@ pub fn net_in_name(name: &str) -> Option<IpNet> {
     let Some((address, bits)) = text.rsplit_once('-') else {
         return Some(IpAddr::from(text.parse::<Ipv4Addr>().ok()?).into());
     };
+
     let net = IpNet::V6(Ipv6Net::new(address.replace('-', ":").parse().ok()?, bits.parse().ok()?).ok()?);
     // An IPv6 address has many spellings, and a search by name knows only one.
     (nets_with(net.addr()).contains(&net) && name_without_owner(net) == plain).then_some(net)
 }
 
-/// The networks whose bans have this address.
+/// The networks that a ban of this address can have: the address itself, and for IPv6 also its /64.
 pub fn nets_with(address: IpAddr) -> Vec<IpNet> {
     match address {
         IpAddr::V4(_) => vec![address.into()],

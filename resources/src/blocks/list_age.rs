@@ -1,4 +1,4 @@
-//! How old a list is, as a node tells it to `status`.
+//! When a list of addresses last changed, and how its last download went. A node sends this to the command `status`.
 
 use serde::{Deserialize, Serialize};
 

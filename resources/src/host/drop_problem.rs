@@ -1,7 +1,10 @@
-//! A rule of ours that has no effect, because another program drops all connections that it allows.
+//! A *drop problem*: one of our rules allows some connections, but another program drops them. For example, `allow 443/tcp` has no effect
+//! while a chain of ufw drops that port.
 //!
-//! This is no gap in the protection, since it opens nothing. A restricted host can claim any such problem, so a problem has only
-//! facts, and its reader makes the text.
+//! A problem is *observed* if the host has seen such a drop, and *predicted* if it follows from the policy of another table's forward
+//! chain. It opens nothing, so it does not count as a gap in the protection.
+//!
+//! A restricted host can report any problem that it likes. So a report contains only facts, and the reader builds the text from them.
 
 use std::fmt;
 
@@ -16,7 +19,8 @@ pub const DROP_PROBLEMS_MAX: usize = 16;
 /// The kind of the object that has the failsafe ports.
 const FAILSAFE_KIND: &str = "FelixConfiguration";
 
-/// Docker writes its rules again at each start, so it does not help to remove one.
+/// The advice if Docker drops direct connections to a container. Removing that rule would not help, because Docker writes its rules again
+/// at each start.
 const PUBLISH: &str = "From version 28 on, Docker lets other machines reach a container only through a published port. Publish the \
     port, allow that port of the host, and connect to it";
 
@@ -82,12 +86,12 @@ impl DropProblem {
         let DropProblem { connections, by, .. } = self;
         let place = by.place().map(|place| format!(" ({place})")).unwrap_or_default();
         let part = if self.is_partial { "some of " } else { "" };
-        let wish = if connections.is_failsafe() {
+        let expectation = if connections.is_failsafe() {
             ", which should always stay open".to_owned()
         } else {
             format!(" that {} allows", self.title.as_ref().unwrap_or(&connections.name))
         };
-        let fact = format!("{}{place} drops {part}the {connections}{wish}. ", by.who());
+        let fact = format!("{}{place} drops {part}the {connections}{expectation}. ", by.who());
 
         // A command to paste must be the end of the text.
         if self.past_docker_command.is_some() {
@@ -137,7 +141,8 @@ impl NamedConnections {
     }
 }
 
-/// The observed problems among `known`, and the predicted ones that say something else.
+/// Replaces the predicted problems in `known` by `predicted`. A prediction is omitted if a problem was observed for the same policy and IP
+/// version.
 pub fn with_predicted(mut known: Vec<DropProblem>, mut predicted: Vec<DropProblem>) -> Vec<DropProblem> {
     let subject = |problem: &DropProblem| {
         let NamedConnections { kind, namespace, name, ip_version, .. } = problem.connections.clone();

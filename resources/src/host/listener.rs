@@ -1,6 +1,6 @@
-//! What waits for packets on a host: sockets, and the tunnels of the kernel, which have none.
+//! The receivers of packets on a host: listening sockets, and tunnels in the kernel, which receive packets without a socket.
 //!
-//! This part of a host's network changes too often for the store, so a host reads it when it is asked.
+//! Listeners change too often to be stored in the cluster, so a host reads them when it is asked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -49,12 +49,15 @@ impl Listener {
     }
 }
 
-/// The protocol without ports to which IANA has assigned a multicast group: OSPF, EIGRP, PIM or VRRP.
+/// The number of the protocol to which IANA has assigned this multicast group: OSPF (89), EIGRP (88), PIM (103) or VRRP (112). `None` for
+/// other groups.
 pub fn protocol_of_group(group: IpAddr) -> Option<u8> {
     let number = match group {
         IpAddr::V4(group) => u128::from(group.to_bits().checked_sub(Ipv4Addr::new(224, 0, 0, 0).to_bits())?),
         IpAddr::V6(group) => group.to_bits().checked_sub(0xff02 << 112)?,
     };
+
+    // The number is the offset from 224.0.0.0 or ff02::, which is the same in both IP versions.
     match number {
         5 | 6 => Some(89),
         10 => Some(88),

@@ -1,4 +1,7 @@
-//! The DNAT rules of other programs, as a host reports them.
+//! The DNAT rules of other programs, as a host reports them. For example, `docker run -p 8080:80` creates a rule that sends TCP port 8080
+//! of the host to port 80 of a container. Such a rule *publishes* port 8080.
+//!
+//! The host flattens the chains of a table into a list of [`NatRule`]s. `network/translation.rs` applies that list to a packet.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -8,9 +11,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::address::{ByFamily, Family, Ranges, range_of};
 use crate::rule::protocol::{SCTP, TCP, UDP};
 
-/// A rule with the conditions of all jumps that lead to it.
+/// One DNAT rule, together with the conditions of all jumps that lead to it.
 ///
-/// An older node cannot read a record with a new kind of condition, but it ignores a new field.
+/// To extend this type, add a field and not a condition: an older node ignores an unknown field, but cannot read an unknown condition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NatRule {
@@ -18,10 +21,11 @@ pub struct NatRule {
     pub table: String,
     /// All of these must be true. Several can be about the same field: nft 1.0 writes each end of a range as one.
     pub conditions: Vec<NatCondition>,
-    /// The conditions of each earlier rule that ends the search.
+    /// The exceptions: the conditions of each earlier rule that ends the search, such as a `return`. This rule does not apply to a packet
+    /// that meets all conditions of one entry.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unless: Vec<Vec<NatCondition>>,
-    /// `None` if the host cannot read it.
+    /// The new destination. `None` if the host cannot decode it.
     pub target: Option<NatTarget>,
     /// The further targets among which the rule chooses by chance, such as the other pods of a service.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -32,7 +36,7 @@ pub struct NatRule {
     /// What happens to the mark of a translated packet, in this order. Masquerading can depend on it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub marks: Vec<NatMark>,
-    /// Whether it stands for many rules that the host can read, but the cluster does not store.
+    /// Whether the rule is an *outline*: a summary of many rules that are too large for the cluster to store (`network/nat_outline.rs`).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_outline: bool,
 }
@@ -96,7 +100,7 @@ impl NatRule {
         self.target.iter().chain(&self.other_targets)
     }
 
-    /// The number of its values, for the limits of a description. A target counts twice.
+    /// The number of values in the rule, which counts towards the size limit of a host's report. A target counts twice.
     pub fn size(&self) -> usize {
         let conditions: usize = self.all_conditions().map(NatCondition::size).sum();
 
@@ -108,8 +112,8 @@ impl NatRule {
         self.target.is_some() && !self.conditions.contains(&NatCondition::Unknown)
     }
 
-    /// The protocols and ports that the rule forwards, each with the port at the target. A rule publishes none if it names no port,
-    /// or only loopback addresses.
+    /// The ports that the rule publishes, as (protocol, port that clients connect to, port at the target). A rule publishes none if it
+    /// names no port, or only loopback addresses.
     pub fn published(&self) -> impl Iterator<Item = (u8, u16, u16)> {
         let new_port = self.target.as_ref().and_then(|target| target.port);
         let by_protocol: Vec<(u8, Ranges)> =
@@ -190,7 +194,7 @@ impl NatRule {
         self.target.as_ref().is_some_and(|target| target.interface.is_none())
     }
 
-    /// The lists of networks that the rule tells from other addresses.
+    /// The list of networks in each condition on the source or the destination.
     pub fn nets(&self) -> impl Iterator<Item = &[IpNet]> {
         self.all_conditions().filter_map(NatCondition::nets)
     }
@@ -205,12 +209,10 @@ impl NatRule {
         })
     }
 
-    /// The same for the protocol.
+    /// Whether it can translate a packet with this protocol. Only its conditions on the protocol count.
     pub fn may_have_protocol(&self, protocol: u8) -> bool {
-        !self
-            .conditions
-            .iter()
-            .any(|one| matches!(one, NatCondition::Protocols(all) if !all.contains(&protocol)))
+        let excludes = |one: &_| matches!(one, NatCondition::Protocols(all) if !all.contains(&protocol));
+        !self.conditions.iter().any(excludes)
     }
 
     fn all_conditions(&self) -> impl Iterator<Item = &NatCondition> {
@@ -229,7 +231,7 @@ impl NatCondition {
         }
     }
 
-    /// The number of its values, for the limits of a description.
+    /// The number of values in the condition, which counts towards the size limit of a host's report.
     pub fn size(&self) -> usize {
         match self {
             NatCondition::Source(nets) | NatCondition::Destination(nets) => nets.len().max(1),

@@ -1,4 +1,7 @@
-//! The programs that keep rules of their own beside any firewall, and the rule with which one of them has dropped a packet.
+//! Recognises which program has written a rule in another table, and describes the rule that has dropped a packet ([`ForeignDrop`]).
+//!
+//! Programs such as Docker, libvirt and fail2ban keep their own rules beside any firewall. The name of a chain, a table or a set shows its
+//! *owner*: for example, `f2b-sshd` belongs to fail2ban.
 
 use std::fmt;
 
@@ -121,12 +124,12 @@ pub fn owner_of(name: &str) -> Option<&'static str> {
     }
 }
 
-/// Whether all that this program drops are the clients that it has banned.
+/// Whether this program only bans clients, and drops no other packets.
 pub fn bans_clients(program: &str) -> bool {
     matches!(program, FAIL2BAN | "CrowdSec" | "sshguard")
 }
 
-/// Like [`owner_of`], for a chain in a table of nftables. A user can name a chain after the guests that it is about.
+/// Like [`owner_of`], for a chain in a table of nftables. For LXD, only the table counts, because a user may call a chain `lxc` too.
 pub fn owner_of_chain(table: &str, chain: &str) -> Option<&'static str> {
     owner_of(table).or(owner_of(chain).filter(|owner| *owner != "LXD"))
 }

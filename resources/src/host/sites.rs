@@ -1,4 +1,7 @@
-//! Hosts behind NAT. Many sites have the same private addresses, and others see a whole site at the address of its router.
+//! The addresses of hosts behind NAT, for rules such as `allow 443/tcp --from site-of:shop1`.
+//!
+//! A *site* is all machines behind one NAT router. Many sites use the same private addresses, so those cannot identify a host. Other hosts
+//! see the whole site at the address of its router, and the leader keeps that address in a network set, which the rule selects.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -40,7 +43,8 @@ impl Visibility {
         }
     }
 
-    /// Whether the own addresses of this host identify it for `other`: it has no NAT, or the same router.
+    /// Whether the host `other` sees this host at its own addresses. That is true if this host is not behind NAT, or if both are behind the
+    /// same router.
     pub fn is_known_to(&self, other: &Visibility) -> bool {
         match (self, other) {
             (Visibility::Direct(_), _) => true,

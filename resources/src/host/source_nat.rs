@@ -1,4 +1,6 @@
 //! The rules of other programs that change the source of a packet (SNAT and masquerading), as a host reports them.
+//!
+//! The host flattens the chains of a table into a list of [`SourceRule`]s. `network/source_translation.rs` applies that list to a packet.
 
 use std::net::IpAddr;
 
@@ -14,7 +16,8 @@ pub struct SourceRule {
     pub table: String,
     /// All of these must be true.
     pub conditions: Vec<SourceCondition>,
-    /// The conditions of each earlier rule that ends the search.
+    /// The exceptions: the conditions of each earlier rule that ends the search, such as a `return`. This rule does not apply to a packet
+    /// that meets all conditions of one entry.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unless: Vec<Vec<SourceCondition>>,
     /// The new source.
@@ -67,15 +70,13 @@ impl SourceRule {
         }
     }
 
-    /// The number of its values, for the limits of a description.
+    /// The number of values in the rule, which counts towards the size limit of a host's report.
     pub fn size(&self) -> usize {
-        1 + self
-            .all_conditions()
-            .map(|condition| condition.on_packet().map_or(1, NatCondition::size))
-            .sum::<usize>()
+        let sizes = self.all_conditions().map(|one| one.on_packet().map_or(1, NatCondition::size));
+        1 + sizes.sum::<usize>()
     }
 
-    /// The lists of networks that the rule tells from other addresses.
+    /// The list of networks in each condition on the source or the destination.
     pub fn nets(&self) -> impl Iterator<Item = &[IpNet]> {
         self.all_conditions().filter_map(|condition| condition.on_packet()?.nets())
     }

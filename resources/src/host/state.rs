@@ -1,4 +1,7 @@
 //! How well a host is protected. Its node calculates this, and all clients only show it.
+//!
+//! A [`HostState`] has a summary, such as `Protected` or `Partial`, and a list of *gaps*. A gap is something that the host does not filter,
+//! or does not enforce as written: for example, an interface that has an address but no endpoint.
 
 use super::drop_problem::DropProblem;
 use crate::message::Message;
@@ -191,7 +194,7 @@ impl GapKind {
             GapKind::PastDocker => false,
             // The kernel has the current rules.
             GapKind::Unsaved => false,
-            // The stand-in of a rule opens no port.
+            // The rule that replaces one with a missing module opens no port.
             GapKind::MissingModule => false,
             GapKind::Interface
             | GapKind::Ipv6
@@ -204,7 +207,7 @@ impl GapKind {
     }
 }
 
-/// The message about the hosts that keep their last rules. `hosts` has their names.
+/// The alarm about hosts that keep their last rules and ignore the store, because the cluster has lost changes. `hosts` has their names.
 pub fn lost_changes_message(hosts: &str) -> Message {
     let released = format!(
         "the cluster has lost changes or has never had them, for example after a restore or a join, so no new change is enforced on \
@@ -218,7 +221,7 @@ pub fn lost_changes_message(hosts: &str) -> Message {
     with_advice_to_resume(Message::default().either(released, for_people))
 }
 
-/// Adds what ends the state in which a host keeps its last rules.
+/// Appends the advice to run `cluster resume`, after which a host that has kept its last rules follows the store again.
 pub(crate) fn with_advice_to_resume(problem: Message) -> Message {
     problem
         .then(". Repeat the changes that you need (allow rules first), and then run: ")

@@ -17,7 +17,7 @@ use crate::{
 /// The name of the only object.
 pub const CLUSTER_ACCESS: &str = "default";
 
-/// Each connection to the API is compared with all networks.
+/// Upper limit for the networks, because each connection to the API is compared with all of them.
 const NETS_MAX: usize = 1_000;
 
 kind! {

@@ -1,4 +1,5 @@
-//! What the file of a kind defines besides its fields: names, table columns, defaults and checks.
+//! The properties of a kind besides its fields: its names, table columns, defaults and checks. The file of each kind provides them by
+//! implementing `Definition`.
 
 use serde_json::Value;
 

@@ -1,4 +1,6 @@
 //! ListSource: the URLs from which the cluster downloads a list. This kind is not from Calico.
+//!
+//! A *list* is a named set of addresses, such as a blocklist or the networks of a country. Its content is stored in GlobalNetworkSets.
 
 use std::time::Duration;
 
@@ -8,7 +10,7 @@ use crate::duration::parse_duration;
 use crate::schema::object;
 use crate::validate::{Checker, name};
 
-/// Enough for both IP versions of 32 countries.
+/// Upper limit for the URLs of a list. It is enough for both IP versions of 32 countries.
 const URLS_MAX: usize = 64;
 
 const URL_BYTES_MAX: usize = 2_048;
@@ -89,7 +91,7 @@ pub fn check_url(url: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// The name is also the value of a label.
+/// Checks the name of a list, which must also be valid as the value of a label.
 fn list_name(text: &str) -> Result<(), String> {
     if text.is_empty() || text.contains(char::is_uppercase) {
         return Err("must be the name of a list, in lower case".to_owned());

@@ -1,4 +1,4 @@
-//! The checks of the metadata that depend on the kind.
+//! Validates the metadata of an object where the rules depend on its kind: the form of the name, and whether it needs a namespace.
 
 use super::definition::KindInfo;
 use crate::labels;
@@ -6,6 +6,7 @@ use crate::object_meta::ObjectMeta;
 use crate::validate::metadata::{check_annotations, check_labels};
 use crate::validate::{Checker, name};
 
+/// Checks the name, the namespace, the labels and the annotations.
 pub(crate) fn check(checker: &mut Checker, kind: &KindInfo, meta: &ObjectMeta) {
     if meta.name.is_empty() {
         checker.required("metadata.name", "name must be specified");

@@ -15,7 +15,7 @@ use crate::validate::{Checker, is_exact_net, name};
 /// Upper limit for the networks of `from`. Each forward of a command has a copy of them.
 pub const NAT_SOURCES_MAX: usize = 64;
 
-/// The name of the policy that admits the connections is longer.
+/// Upper limit for the name. It leaves room for the prefix and the suffix in the name of the derived policy (`nat/admission.rs`).
 const NAME_BYTES_MAX: usize = 200;
 
 /// The IPv6 addresses that can be masqueraded. All others are routed without NAT.
@@ -168,6 +168,7 @@ impl PortForwardSpec {
             .text("spec.portForward.toAddress", address, |text| check_target(parse_address(text)?, sources));
     }
 
+    /// Checks a forward of all ports and protocols of one address.
     fn check_whole_address(&self, checker: &mut Checker) {
         if self.protocol.is_some() || self.port.is_some() || self.end_port.is_some() || self.to_port.is_some()
         {

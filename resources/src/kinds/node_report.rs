@@ -258,12 +258,12 @@ object! {
 }
 
 impl MissingModule {
-    /// The same as a part of the state of the host.
+    /// The missing module as a gap in the state of the host.
     pub fn gap(&self) -> Gap {
         Gap::new(GapKind::MissingModule, &self.name, &self.message)
     }
 
-    /// The same as an object that is not enforced.
+    /// The missing module as the reason why its object is not enforced.
     pub fn refusal(&self) -> Refusal {
         Refusal { kind: self.kind.clone(), name: self.name.clone(), reason: self.message.clone() }
     }

@@ -1,22 +1,25 @@
 //! Checks the DNS names in rules, and refuses them wherever a host could not enforce them.
+//!
+//! An egress rule can name `deb.example.org` in `destination.domains`. The host learns the addresses from the DNS responses that it
+//! receives itself, so names work only for its own connections.
 
 use crate::rule::{Action, EntityRule, Rule, domain};
 use crate::validate::Checker;
 
 const INGRESS: &str = "spec.ingress";
 
-/// Why a policy with `applyOnForward` has no names.
+/// The error for DNS names in a policy with `applyOnForward`.
 pub(crate) const FORWARDED: &str = "names apply only to the connections of the host itself, because it does not see the lookups \
      of the machines whose packets it forwards; move the rule to a policy without applyOnForward";
 
-/// Why a policy with `doNotTrack` has none.
+/// The error for DNS names in a policy with `doNotTrack`.
 pub(crate) const UNTRACKED: &str = "names need connection tracking, which keeps a connection open when its name gets another address; remove doNotTrack";
 
-/// Why the kinds for workloads have none.
+/// The error for DNS names in a namespaced policy or a profile.
 pub(crate) const NOT_FOR_HOSTS: &str = "names apply only to the connections of the host itself, because it does not see the \
      lookups of workloads; move the rule to a GlobalNetworkPolicy";
 
-/// Checks the rules of a policy or a profile. `obstacle` says why it can have no names at all.
+/// Checks the rules of a policy or a profile. If the object cannot have DNS names at all, `obstacle` is the error for each use of them.
 pub(crate) fn check_domains(
     checker: &mut Checker,
     ingress: &[Rule],
@@ -34,6 +37,7 @@ fn check_list(checker: &mut Checker, list: &str, rules: &[Rule], obstacle: Optio
         let (source, destination) = (("source", &rule.source), ("destination", &rule.destination));
         let ((own_side, own), (other_side, other)) =
             if is_ingress { (destination, source) } else { (source, destination) };
+
         if !own.domains.is_empty() {
             let reason = "names stand for the other end: the destination of an egress rule, or the source of an ingress rule";
             checker.forbidden(&path(own_side), reason);
@@ -41,6 +45,7 @@ fn check_list(checker: &mut Checker, list: &str, rules: &[Rule], obstacle: Optio
         if other.domains.is_empty() {
             continue;
         }
+
         match obstacle.or_else(|| obstacle_in_rule(rule.action, other)) {
             Some(reason) => checker.forbidden(&path(other_side), reason),
             None => check_names(checker, &path(other_side), is_ingress, &other.domains),
@@ -48,6 +53,7 @@ fn check_list(checker: &mut Checker, list: &str, rules: &[Rule], obstacle: Optio
     }
 }
 
+/// Why this rule cannot have DNS names. `other` is its remote end.
 fn obstacle_in_rule(action: Action, other: &EntityRule) -> Option<&'static str> {
     if action != Action::Allow {
         Some(

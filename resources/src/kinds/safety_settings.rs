@@ -1,4 +1,5 @@
-//! SafetySettings: rules for changes of policy. There is one object, `default`. This kind is not from Calico.
+//! SafetySettings: the cluster's safeguards for changes of policy. They can require a trial, limit the history, and exempt networks from
+//! blocks. There is one object, `default`. This kind is not from Calico.
 
 use ipnet::IpNet;
 
@@ -14,16 +15,16 @@ use crate::validate::{Checker, is_exact_net};
 /// The name of the only object.
 pub const SAFETY_SETTINGS: &str = "default";
 
-/// The size of the history without a setting. A node also keeps copies of it, and needs up to sixteen times as much disk space.
+/// The default limit for the history, in MiB. A node also keeps copies of the history, and needs up to sixteen times as much disk space.
 pub const HISTORY_MIB_DEFAULT: i64 = 64;
 
-/// The smallest limit for the history. One transaction can replace half as much.
+/// The smallest limit for the history. It is twice the size of the objects that one transaction can replace.
 const HISTORY_MIB_MIN: i64 = 32;
 
-/// The largest one. A number above it was meant as bytes.
+/// The largest limit for the history. A larger number was probably meant as bytes.
 const HISTORY_MIB_MAX: i64 = 1024 * 1024;
 
-/// Each write of a block reads all networks that are never blocked.
+/// Upper limit for the entries of `neverBlock`, because each write of a block reads all of them.
 const NEVER_BLOCK_MAX: usize = 1_000;
 
 kind! {

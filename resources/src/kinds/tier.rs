@@ -48,7 +48,7 @@ impl Definition for Tier {
         ..KindInfo::DEFAULT
     };
 
-    /// The order of other tiers stays open, as in Calico.
+    /// Gives a built-in tier its fixed values. Any other tier gets the default action Deny, and no order, as in Calico.
     fn set_defaults(&mut self) {
         let built_in = built_in_values(&self.metadata.name);
         self.spec.order = self.spec.order.or(built_in.map(|(order, _)| order));
@@ -102,7 +102,8 @@ pub fn built_in_values(name: &str) -> Option<(f64, TierAction)> {
     }
 }
 
-/// The order and the default action of a tier that has no object. The policy for masquerading needs its tier without one.
+/// The order and the default action of a tier that exists even if the store has no object for it. These are the built-in tiers, and
+/// [`FORWARD_TIER`], which the policy that is derived for masquerading needs.
 pub fn values_without_object(name: &str) -> Option<(f64, TierAction)> {
     built_in_values(name).or((name == FORWARD_TIER).then_some((FORWARD_TIER_ORDER, TierAction::Pass)))
 }

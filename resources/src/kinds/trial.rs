@@ -24,7 +24,8 @@ pub const DURATION_MAX: Duration = Duration::from_secs(60 * 60);
 /// The hosts end a trial this long after its duration, so that a confirmation in the last moment reaches them in time.
 pub const RETURN_DELAY: Duration = Duration::from_secs(5);
 
-/// The session of an operator at the console of a host, which needs no network. If the shell has an `SSH_CONNECTION`, it follows this word.
+/// The word by which a client says that its user is at the console of a host, and so needs no network. If the shell has an
+/// `SSH_CONNECTION`, its value follows this word.
 pub const AT_CONSOLE: &str = "console";
 
 kind! {
@@ -74,23 +75,24 @@ impl Definition for Trial {
             let reason = "must be a duration from 5s to 1h, for example 60s";
             checker.invalid("spec.duration", spec.duration.as_str(), reason);
         }
+
         let count = spec.put.len() + spec.delete.len();
         if count == 0 {
             checker.required("spec.put", "the trial must put or delete an object");
         }
         checker.at_most("spec.put", count, OBJECTS_MAX, Trial::ADVICE_IF_TOO_LARGE);
+
         // With `generateName`, the hosts would try another object than the confirmation writes.
         for (index, object) in spec.put.iter().enumerate() {
-            if object
-                .get("metadata")
-                .is_some_and(|metadata| metadata["name"].as_str().is_none_or(str::is_empty))
-            {
+            let lacks_name = |metadata: &Value| metadata["name"].as_str().is_none_or(str::is_empty);
+            if object.get("metadata").is_some_and(lacks_name) {
                 checker.required(
                     &format!("spec.put[{index}].metadata.name"),
                     "each object of a trial needs a name",
                 );
             }
         }
+
         let bytes = serde_json::to_vec(&spec.put).map_or(usize::MAX, |json| json.len());
         if bytes > OBJECT_BYTES_MAX {
             let reason = format!(
@@ -112,6 +114,7 @@ impl Definition for Trial {
             }
             return;
         };
+
         let spec = &self.spec;
         if (&spec.duration, &spec.put, &spec.delete) != (&old.duration, &old.put, &old.delete) {
             checker

@@ -144,13 +144,16 @@ pub fn is_foreign(text: &str) -> bool {
             _ => node.text().is_some_and(|text| text.contains(':') && names_field(text)),
         }
     }
+
     fn names_field(text: &str) -> bool {
         text.split([':', ' ']).any(|word| FIELDS.iter().any(|field| word.eq_ignore_ascii_case(field)))
     }
+
     // Most manifests are recognized without parsing them twice, also those that were indented below another key.
     if text.lines().any(|line| line.trim_start_matches([' ', '-']).starts_with("apiVersion:")) {
         return false;
     }
+
     let documents = yaml::documents_with_any_tags(text);
     !documents.is_empty()
         && documents.iter().all(|document| document.as_ref().is_ok_and(|node| !has_field(node)))
@@ -161,11 +164,13 @@ pub fn read(text: &str, file: &str) -> Result<Vec<Document>, Vec<ManifestError>>
     let text = text.trim_start_matches('\u{feff}');
     let mut reader = Reader { file, document: 1, found: Vec::new(), errors: Vec::new() };
     let starts = document_starts(text);
+
     if let Some((document, line, bytes)) = too_large(text, &starts) {
         reader.document = document;
         reader.refuse(line, None, Problem::TooLarge(bytes));
         return Err(reader.errors);
     }
+
     for document in yaml::documents(text) {
         let line = match &document {
             Ok(node) => node.line,
@@ -177,6 +182,7 @@ pub fn read(text: &str, file: &str) -> Result<Vec<Document>, Vec<ManifestError>>
             Err(error) => reader.refuse(error.line, None, Problem::Syntax(error.message)),
         }
     }
+
     if reader.errors.is_empty() { Ok(reader.found) } else { Err(reader.errors) }
 }
 
@@ -204,7 +210,7 @@ fn document_starts(text: &str) -> Vec<Start> {
     starts
 }
 
-/// The number, the line and the size of the first document that is too large.
+/// Finds the first document that is too large. Returns its number, its first line and its size in bytes.
 fn too_large(text: &str, starts: &[Start]) -> Option<(usize, usize, usize)> {
     let ends = starts.iter().skip(1).map(|start| start.byte).chain([text.len()]);
     let sized = starts.iter().zip(ends).enumerate();

@@ -1,4 +1,5 @@
-//! Rewrites what people type into the canonical form that the API accepts, if it has only one meaning.
+//! Rewrites what people type in a manifest into the canonical form that the API accepts. For example, `protocol: tcp` becomes `TCP`, the
+//! ports `8000-9000` become `8000:9000`, and a single value becomes a list where the field needs one.
 //!
 //! The schema of the field decides what a value without quotes is: `007` stays a text in a label, and `yes` is true in a boolean
 //! field. A value with no clear meaning stays as it is, and the schema check refuses it.
@@ -44,7 +45,7 @@ impl Normalizer {
         }
     }
 
-    /// Whether this field is a name that must be there. The word `null` is then that name.
+    /// Whether this field is a required name. There, an unquoted `null` is read as the name "null".
     fn is_never_null(&self, path: &str) -> bool {
         path == "metadata.name"
             || (path == "spec.node" && matches!(self.kind, Kind::HostEndpoint | Kind::WorkloadEndpoint))
@@ -103,8 +104,10 @@ impl Normalizer {
         }
     }
 
-    /// A condition without a value is always true, so the rule matches more than its author has in mind. Other fields get a
-    /// warning only if nothing at all was written: programs write `null` and `[]` on purpose.
+    /// Warns of a field without a value.
+    ///
+    /// An empty condition always gets a warning, because it is always true, so the rule matches more than its author has in mind. Other
+    /// fields get one only if nothing at all was written: programs write `null` and `[]` on purpose.
     fn warn_if_empty(&mut self, node: &Node, shape: &Shape, path: &str) {
         let is_empty = node.is_null()
             || matches!(&node.tree, Tree::List(items) if items.is_empty())

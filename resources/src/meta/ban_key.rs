@@ -1,4 +1,6 @@
 //! Recognizes a [ban](crate::blocks::ban) by its key and its value in the store, without decoding the whole object.
+//!
+//! A ban is a block that a program such as fail2ban owns. A store can have very many, so this shortcut matters.
 
 use std::sync::LazyLock;
 

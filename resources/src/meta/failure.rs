@@ -1,6 +1,7 @@
-//! The facts about a refused request. A `Status` carries them beside the texts of Kubernetes, so that `ctl` reads no sentence.
+//! Why a request was refused, as data. A `Status` carries a [`Failure`] beside the texts of Kubernetes, so that `ctl` can react to a cause
+//! such as `TrialRequired` without parsing a sentence.
 //!
-//! They are not among the `causes` of the status, because `kubectl` and older versions of `ctl` show those as invalid fields.
+//! These facts are not among the `causes` of the status, because `kubectl` and older versions of `ctl` show each cause as an invalid field.
 
 use crate::message::Message;
 use crate::schema::{object, string_enum};

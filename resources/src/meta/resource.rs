@@ -1,4 +1,6 @@
-//! An object of any kind.
+//! [`AnyResource`], the enum with one variant for each kind, for code that handles objects without knowing their kind.
+//!
+//! A macro generates the enum, and the methods that only dispatch to the kind, from the list in `kinds/mod.rs`.
 
 use serde::{Serialize, Serializer};
 use serde_json::Value;
@@ -93,7 +95,7 @@ macro_rules! any_resource {
         }
 
         impl Clone for AnyResource {
-            // The derived function is copied into each crate that calls it.
+            // A derived `clone` would be inlined, and so compiled again in each crate that calls it.
             #[inline(never)]
             fn clone(&self) -> AnyResource {
                 match self { $(AnyResource::$kind(resource) => AnyResource::$kind(resource.clone())),+ }
@@ -176,7 +178,8 @@ impl AnyResource {
         lists.map_or(&[], |[ingress, egress]| if direction == PolicyType::Ingress { ingress } else { egress })
     }
 
-    /// The policy that a staged one would become. `None` for other objects, and for those that hosts do not count.
+    /// The policy that a staged policy would become. `None` for other objects, for a StagedKubernetesNetworkPolicy, and if `stagedAction`
+    /// is not `Set`.
     pub fn as_enforced(&self) -> Option<AnyResource> {
         let kind = self.kind().enforced_kind()?;
         let staged = self.policy().filter(|spec| matches!(spec.staged_action.as_str(), "" | "Set"))?;

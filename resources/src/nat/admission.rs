@@ -1,11 +1,12 @@
-//! The policy that lets the connections of a NatPolicy through a protected host. It is derived, and never stored.
+//! Derives the policy that lets the connections of a NatPolicy through a protected host. For example, a forward of 8080/tcp gets a
+//! GlobalNetworkPolicy that allows 8080/tcp. The derived policy is never stored.
 //!
 //! A protected host filters a connection to one of its addresses before NAT, so a port forward needs the rule of an `allow` for its
 //! port. Masquerading needs that of an `allow --forward`. Endpoints that somebody has written in YAML get no such policy, because it
 //! would take the decision away from their profiles.
 //!
-//! Scripts and saved counters know the policy by its usual name, `appliance-nat-NAME`. While a stored policy has that name, the derived
-//! policy has a fallback name, which no stored policy can have.
+//! The derived policy has the *usual* name `appliance-nat-NAME`, by which scripts and saved counters know it. If a user stores a policy
+//! with that name, the derived one gets the *fallback* name `appliance-nat-NAME..derived`, which no stored policy can have.
 
 use std::collections::BTreeSet;
 
@@ -96,10 +97,11 @@ pub fn policy(object: &AnyResource, key: &ResourceKey) -> Option<AnyResource> {
     let mut seen = BTreeSet::new();
     nat.from.retain(|net| seen.insert(*net));
 
-    // The last hours of a western time zone are beyond the limit in UTC.
+    // An end on the last permitted day, written in a time zone west of UTC, can be later than the limit.
     nat.end = nat.end.map(|end| end.min(LATEST.into()));
 
-    // Only redundant parentheses can reach the limit of the parser, and the canonical text has none.
+    // The added parentheses can exceed the parser's limit for the depth. That happens only if the selector has redundant ones, which its
+    // canonical text omits.
     let mut selector = among_protected(&stored.spec.selector);
     if selector.parse::<Selector>().is_err() {
         selector = among_protected(&stored.spec.selector.parse::<Selector>().ok()?.canonical());
@@ -110,7 +112,8 @@ pub fn policy(object: &AnyResource, key: &ResourceKey) -> Option<AnyResource> {
     Some(build(metadata, selector, &nat))
 }
 
-/// Whether this is a NatPolicy whose values, copied without the adjustments of [`policy`], give a policy that could not be stored.
+/// Whether this is a NatPolicy that gives a valid policy only with the adjustments in [`policy`]. Older versions lack them and would close
+/// their host, so such an object needs a feature level.
 pub fn exceeds_policy_limits(object: &AnyResource) -> bool {
     let AnyResource::NatPolicy(stored) = object else { return false };
     let Some(nat) = Nat::of(stored) else { return false };
@@ -118,6 +121,7 @@ pub fn exceeds_policy_limits(object: &AnyResource) -> bool {
     build(ObjectMeta::named(&nat.name), among_protected(&stored.spec.selector), &nat).validate().is_err()
 }
 
+/// Restricts a selector to the endpoints of protected hosts.
 fn among_protected(selector: &str) -> String {
     format!("has({PROTECTED}) && ({selector})")
 }
@@ -149,6 +153,7 @@ fn clients(nat: &Nat) -> Vec<Vec<String>> {
     named.map(|nets| nets.iter().map(ToString::to_string).collect()).collect()
 }
 
+/// The Allow rules for the clients in `nets`.
 fn rules(nat: &Nat, nets: Vec<String>) -> Vec<Rule> {
     let rule = Rule {
         source: EntityRule { nets, interfaces: nat.on.clone(), ..EntityRule::default() },

@@ -9,8 +9,8 @@
 //! Only the NatPolicy is stored. The dataplane and the evaluator both derive the [`admission`] from it, and treat that like the policy
 //! of an `allow`. So a `deny` or a block wins over NAT, and traces and warnings need no case for it.
 //!
-//! A forward of a *whole address* has all ports and protocols. Unlike other forwards, it also takes the ports of SSH and of the cluster,
-//! so these are not always open for its clients.
+//! A forward of a *whole address* (`port-forward any`) sends all ports and protocols of one address of the host to another machine. Unlike
+//! other forwards, it also takes the ports of SSH and of the cluster at that address, which are otherwise always open.
 
 pub mod admission;
 
@@ -89,20 +89,21 @@ pub struct PortForward {
     pub protocols: Vec<u8>,
     /// The ports at the addresses of the host. A whole address includes 0, which stands for a protocol without ports.
     pub ports: RangeInclusive<u16>,
-    /// `None` for the host itself.
+    /// The address of the target. `None` if the target is the host itself.
     pub address: Option<IpAddr>,
-    /// `None` if the port stays.
+    /// The port at the target. `None` if the port is not changed.
     pub port: Option<u16>,
     /// Whether the source is translated for all clients.
     pub masquerades: bool,
 }
 
-/// The NAT of a cluster. Many policies have the same selector, which is then evaluated once for each host.
+/// All NAT of a cluster, grouped by the text of the selector. Many policies have the same selector, which is then evaluated only once for
+/// each host.
 #[derive(Default)]
 pub struct NatPolicies(BTreeMap<String, (Selector, Vec<Nat>)>);
 
 impl Nat {
-    /// `None` if the policy has no translation.
+    /// Parses a stored NatPolicy. `None` unless it has exactly one of `portForward` and `masquerade`.
     pub fn of(policy: &NatPolicy) -> Option<Nat> {
         let spec = &policy.spec;
         let action = match (&spec.port_forward, &spec.masquerade) {
@@ -139,11 +140,8 @@ impl Nat {
 
     /// The clients of one IP version. Empty if the NAT is not for that version.
     pub fn clients(&self, family: Family) -> Vec<IpNet> {
-        if self
-            .forward()
-            .and_then(|forward| forward.address.or(forward.public))
-            .is_some_and(|to| Family::of_address(to) != family)
-        {
+        let named_address = self.forward().and_then(|forward| forward.address.or(forward.public));
+        if named_address.is_some_and(|address| Family::of_address(address) != family) {
             return Vec::new();
         }
 
@@ -187,8 +185,10 @@ impl Nat {
         self.forward().is_some_and(has_server) && self.has_client(arriving, client)
     }
 
-    /// If two rules have the same connection, the one with the lower value applies. That is one with an end before a permanent one,
-    /// and otherwise the narrower one. Single ports at an address are exceptions to the forward of that whole address.
+    /// The sort key that decides between two rules that match the same connection: the lower value applies.
+    ///
+    /// A rule with an end comes before a permanent one, and otherwise the narrower rule comes first. So the forward of a single port at an
+    /// address is an exception to the forward of that whole address.
     pub fn precedence(&self) -> impl Ord + use<> {
         let is_at_all_addresses = self.forward().is_none_or(|forward| forward.public.is_none());
         let is_whole_address = self.forward().is_some_and(PortForward::is_whole_address);
@@ -210,7 +210,7 @@ impl Nat {
     }
 }
 
-/// Orders lists of interfaces by how many they can match. A short prefix matches the most.
+/// A sort key for a list of interface patterns, which is higher if the list can match more interfaces. A short prefix matches the most.
 fn width(patterns: &[String]) -> (Option<Reverse<usize>>, usize) {
     let shortest_prefix = patterns.iter().filter_map(|pattern| pattern.strip_suffix('*')).map(str::len).min();
 
@@ -286,8 +286,10 @@ impl PortForward {
         self.protocols.len() > usize::from(u8::MAX)
     }
 
-    /// Whether it also gets the connections to the ports of SSH and of the cluster. The host keeps these at the addresses that it
-    /// advertises. The command refuses such an address, but YAML does not, and a host can begin to advertise it later.
+    /// Whether the forward also gets the connections to the ports of SSH and of the cluster. Only the forward of a whole address does, and
+    /// not at an address that the host advertises to its cluster.
+    ///
+    /// The command refuses an advertised address, but YAML does not, and a host can begin to advertise an address later.
     pub fn takes_reserved_ports(&self, advertised: &BTreeSet<IpAddr>) -> bool {
         self.is_whole_address() && self.public.is_some_and(|public| !advertised.contains(&public))
     }
@@ -297,7 +299,8 @@ impl PortForward {
         self.protocols.contains(&protocol) && self.ports.contains(&port)
     }
 
-    /// The ports of the host that lead to one of these ports of the target. Of a range that leads to a single port, only both ends.
+    /// The ports of the host that lead to one of the ports in `targets`. If a whole range leads to a single port, the result has only the
+    /// first and the last port of the range.
     pub fn ports_to(&self, targets: &BTreeSet<u16>) -> BTreeSet<u16> {
         match self.port {
             Some(port) if targets.contains(&port) => [*self.ports.start(), *self.ports.end()].into(),
@@ -337,7 +340,7 @@ impl PortForward {
 }
 
 impl NatPolicies {
-    /// The caller leaves out the objects that are invalid.
+    /// Collects the NatPolicies among `objects`. The caller must leave out those that are invalid.
     pub fn new<'a>(objects: impl IntoIterator<Item = &'a AnyResource>) -> NatPolicies {
         let mut by_selector = BTreeMap::new();
         for object in objects {

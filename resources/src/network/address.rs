@@ -1,4 +1,5 @@
-//! Where an address has a meaning.
+//! Classifies IP addresses: whether one is public, or only used inside its host. It also provides a sample address for a client in the
+//! internet.
 
 use std::net::IpAddr;
 
@@ -6,8 +7,10 @@ use ipnet::IpNet;
 
 use crate::address::Family;
 
-/// Whether an address of a guest bridge has a meaning only inside its host, as 172.17.0.1 has. If one of the `members` of the
-/// cluster is a guest there, it knows the host by this address.
+/// Whether the host's address on a bridge for guests is used only inside that host, as Docker's 172.17.0.1 is.
+///
+/// That is true for a private address, unless one of the cluster's `members` is a guest on the bridge, and so knows the host by this
+/// address.
 pub fn is_internal_bridge_address(address: IpNet, mut members: impl Iterator<Item = IpAddr>) -> bool {
     !is_public(address.addr()) && !members.any(|member| address.contains(&member))
 }
@@ -16,6 +19,7 @@ pub fn is_internal_bridge_address(address: IpNet, mut members: impl Iterator<Ite
 pub fn is_public(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(address) => {
+            // 100.64.0.0/10 is the shared address space of carrier-grade NAT.
             let is_shared = matches!(address.octets(), [100, 64..=127, ..]);
             !(address.is_private()
                 || is_shared
@@ -24,6 +28,8 @@ pub fn is_public(address: IpAddr) -> bool {
                 || address.is_unspecified())
                 && address.octets()[0] < 224
         }
+
+        // The global unicast addresses are 2000::/3.
         IpAddr::V6(address) => address.segments()[0] >> 13 == 1,
     }
 }

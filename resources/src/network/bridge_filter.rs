@@ -1,5 +1,8 @@
-//! The packets that stay within a bridge. They need no forwarding, and meet the rules for forwarded packets only with the kernel module
-//! br_netfilter.
+//! Tells whether a connection stays within a bridge of the host, and whether our rules see its packets.
+//!
+//! Two virtual machines on `vmbr0` reach each other without being routed by the host. Their packets meet the rules for forwarded packets
+//! only if the kernel module br_netfilter is active for that bridge. Such a bridge is *filtered*. An *uplink* is an interface with a
+//! default route.
 
 use std::net::IpAddr;
 
@@ -15,10 +18,11 @@ use crate::rule::interface::{self, ANY};
 pub struct BridgedNetworks {
     /// The networks, each once.
     pub nets: Vec<IpNet>,
+    /// Whether the bridge has a default route.
     is_uplink: bool,
 }
 
-/// What a rule for forwarded connections names. An empty list stands for all.
+/// The interfaces and networks at both ends of a rule for forwarded connections. An empty list matches all.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ForwardedEnds {
     /// The arriving interfaces.
@@ -39,8 +43,10 @@ impl ForwardedEnds {
 }
 
 impl HostNetwork {
-    /// The bridges within which the connections of a rule stay, each with the IP version. The rule names the bridge at both ends, or
-    /// machines that reach each other through it. At the bridge of the uplink, the guests reach everybody in that way.
+    /// The bridges within which the connections of a rule stay, each with the IP version.
+    ///
+    /// That is the case if the rule names the bridge at both ends, or names machines that reach each other through it. If the bridge is the
+    /// uplink, its guests reach everybody in that way.
     pub fn bridges_of(&self, ends: &ForwardedEnds) -> Vec<(&str, Family)> {
         self.bridges_for(ends).filter(|(name, family)| self.is_within_bridge(ends, name, *family)).collect()
     }
@@ -53,13 +59,14 @@ impl HostNetwork {
         self.bridges_by_family().filter(move |(name, _)| admits(name))
     }
 
-    /// Each bridge once for each IP version. An older node does not report its bridges in this way.
+    /// Each bridge once for each IP version. The result is empty for an older node, which does not report whether its bridges are filtered.
     pub fn bridges_by_family(&self) -> impl Iterator<Item = (&str, Family)> {
         let bridges = self.interfaces.iter().filter(|(_, interface)| interface.bridge_filter.is_some());
 
         bridges.flat_map(|(name, _)| Family::ALL.map(|family| (name.as_str(), family)))
     }
 
+    /// Whether a sample client and a sample server of the rule reach each other through this bridge, without routing.
     fn is_within_bridge(&self, ends: &ForwardedEnds, name: &str, family: Family) -> bool {
         // The guests can use an IP version in which the host has no address and no route.
         let networks = self.bridged_networks(name, family);
@@ -146,8 +153,10 @@ impl HostNetwork {
 }
 
 impl BridgedNetworks {
-    /// Whether these machines reach each other without the host as their router. The only network of an uplink has the router to all
-    /// others, but with several networks, the host can be the router of its guests.
+    /// Whether these two machines reach each other through the bridge, without the host as their router.
+    ///
+    /// Usually both must be in the same network. If the bridge is an uplink with a single network, one of them is enough, because the
+    /// external router is in that network too. With several networks, the host itself may be the router of its guests.
     pub fn connect(&self, client: IpAddr, server: IpAddr) -> bool {
         match &self.nets[..] {
             [] => false,

@@ -1,4 +1,7 @@
-//! Finds the bridges of containers and guests whose names say nothing. The kernel rules and the evaluator both get this result, and
+//! Recognises the bridges of containers and guests that have no well-known name such as `docker0`. An example is a Docker network whose
+//! user has called its bridge `br-mail`.
+//!
+//! The evidence is the ports of the bridge, and the rules of Docker and Podman. The kernel rules and the evaluator both use the result, and
 //! `protection::Scope` says what follows from it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,7 +57,8 @@ impl HostNetwork {
         has_containers(name, self.interfaces.get(name).and_then(|interface| interface.found.as_ref()))
     }
 
-    /// Docker can also use an existing bridge, such as that of a LAN or of the uplink.
+    /// Whether this is a bridge without a well-known name that leads only to guests. Docker can also use an existing bridge, such as that
+    /// of a LAN or of the uplink, which must not count.
     fn may_have_guests(&self, name: &str, interface: &Interface) -> bool {
         interface.kind == "bridge"
             && Bridge::of(name).is_none()
@@ -75,7 +79,8 @@ impl HostNetwork {
     }
 }
 
-/// Docker names the host's end of a veth pair with seven hexadecimal digits. LXC has six characters, and LXD and CNI have eight.
+/// Whether this is the host's end of a veth pair of Docker, whose name ends with seven hexadecimal digits. LXC uses six characters, and LXD
+/// and CNI use eight.
 fn is_port_of_docker(name: &str) -> bool {
     name.strip_prefix("veth")
         .is_some_and(|id| id.len() == 7 && id.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f')))

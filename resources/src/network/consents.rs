@@ -1,9 +1,13 @@
-//! Adds the connections of the rules with `--past-docker` to the exceptions of Docker's policy.
+//! Models the effect of `--past-docker` on the policy of Docker's FORWARD chain.
 //!
-//! The rule that the node keeps in Docker's chain accepts a mark, so only our policy tells which connections pass there.
+//! Docker drops the forwarded packets that are not for its containers. With `--past-docker` on a rule, the user *consents* that its
+//! connections pass anyway: our table marks them, and the node adds one rule to iptables that accepts the mark.
+//!
+//! That iptables rule does not show which connections pass. So this file derives them from our rules, and adds them to the exceptions of
+//! the [`ForwardPolicy`].
 
 use super::forward_policy::{ForwardCondition, ForwardPolicy, TrackedState, port_ranges};
-use super::forwarded_paths::{Named, has_family};
+use super::forwarded_paths::{RuleConnections, has_family};
 use super::host::HostNetwork;
 use crate::Rule;
 use crate::address::Ranges;
@@ -12,23 +16,25 @@ use crate::nat::Nat;
 use crate::rule::interface::ANY;
 
 impl HostNetwork {
-    /// The same network on a host that enforces this NAT and these ingress rules.
+    /// A copy of the network in which the connections of this NAT and of these ingress rules pass Docker's policy, as far as they have
+    /// `--past-docker`.
     #[must_use]
     pub fn with_consents(&self, nat: &[Nat], rules: &[&Rule]) -> HostNetwork {
         let mut network = self.clone();
         for policy in network.forward_policies.iter_mut().filter(|policy| policy.accepts_our_mark) {
             let family = policy.family();
             for nat in nat.iter().filter(|nat| nat.past_docker && nat.needs_forwarding(family)) {
-                policy.add_exceptions(&Named::of_nat(nat, family), nat.forward().is_some());
+                policy.add_exceptions(&RuleConnections::of_nat(nat, family), nat.forward().is_some());
             }
             for rule in rules.iter().filter(|rule| rule.options().past_docker && has_family(rule, family)) {
-                policy.add_exceptions(&Named::of_rule(rule, family), rule.protocol.is_some());
+                policy.add_exceptions(&RuleConnections::of_rule(rule, family), rule.protocol.is_some());
             }
         }
         network.with_published_consents(rules.iter().copied().filter(|rule| rule.is_before_nat()))
     }
 
-    /// The same network on a host that enforces these rules for its own ports. They pass only the connections that NAT sends on.
+    /// Like [`Self::with_consents`], for rules that open a port of the host. Such a rule lets a connection pass only if DNAT forwards it to
+    /// another machine or a container.
     #[must_use]
     pub fn with_published_consents<'a>(mut self, rules: impl IntoIterator<Item = &'a Rule>) -> HostNetwork {
         for rule in rules.into_iter().filter(|rule| rule.options().past_docker) {
@@ -39,13 +45,13 @@ impl HostNetwork {
                 }
 
                 // The rule names the destination before NAT, and the policy sees the one after it.
-                let mut named = Named::of_rule(rule, family);
-                let dialled = std::mem::replace(&mut named.service.ports, port_ranges([(0, u16::MAX)]));
-                named.servers.addresses = family.addresses();
+                let mut connections = RuleConnections::of_rule(rule, family);
+                let dialled = std::mem::replace(&mut connections.service.ports, port_ranges([(0, u16::MAX)]));
+                connections.servers.addresses = family.addresses();
 
                 for range in ports(&dialled) {
-                    named.service.translated_from = Some(port_ranges([range]));
-                    policy.add_exceptions(&named, rule.protocol.is_some());
+                    connections.service.translated_from = Some(port_ranges([range]));
+                    policy.add_exceptions(&connections, rule.protocol.is_some());
                 }
             }
         }
@@ -54,9 +60,10 @@ impl HostNetwork {
 }
 
 impl ForwardPolicy {
-    fn add_exceptions(&mut self, named: &Named<'_>, names_protocols: bool) {
+    /// Adds two exceptions for each pair of interfaces: one for the packets of the clients, and one for the replies.
+    fn add_exceptions(&mut self, connections: &RuleConnections<'_>, names_protocols: bool) {
         use ForwardCondition::{Leaving, NotLeaving, OriginalPorts, Packet, States};
-        let Named { clients, servers, service, .. } = named;
+        let RuleConnections { clients, servers, service, .. } = connections;
 
         let mut common = Vec::from_iter(self.bridges.iter().cloned().map(NotLeaving));
         common.push(Packet(NatCondition::Source(self.family().nets(&clients.addresses))));

@@ -1,7 +1,7 @@
-//! Tells what Docker writes into the built-in chains of iptables from the rules of an administrator.
+//! Distinguishes the rules that Docker writes into the built-in chains of iptables from the rules of an administrator.
 //!
-//! These rules have no comment, so only their form shows their owner. The node and the importer both decide it here. Otherwise the node
-//! would warn of a firewall that the import does not find.
+//! Docker's rules have no comment, so only their form shows who has written them. The node and the importer both use this file. If they
+//! disagreed, the node would warn of a firewall that the import does not find.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -43,7 +43,7 @@ pub enum Match {
 /// The networks of Docker on one host.
 #[derive(Debug, Default)]
 pub struct Networks {
-    /// A user can choose any name for a bridge.
+    /// The names of Docker's bridges. They are taken from its rules, because a user can choose any name.
     bridges: BTreeSet<String>,
 }
 

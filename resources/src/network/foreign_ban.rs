@@ -12,7 +12,7 @@ use crate::host::nat::NatCondition;
 use crate::host::other_firewalls::ForeignDrop;
 use crate::packet::{Packet, Path};
 
-/// The rule, with the conditions that are left after those on the client.
+/// A rule that bans the client in question. The host has already checked the conditions on the client's address, so only the others remain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForeignBan {
     /// Where the rule is.

@@ -1,7 +1,9 @@
-//! A chain of another table whose policy drops forwarded packets, as Docker's FORWARD chain does.
+//! Models a chain of another table whose policy drops forwarded packets, as Docker's FORWARD chain does. The model predicts that a
+//! connection will fail although our rules allow it.
 //!
-//! The host describes only the rules that can accept a packet, and omits each condition that it cannot read. So a connection that
-//! matches none of these rules is certain to fail, and nothing is known about the others.
+//! The host reports only the *exceptions* of the chain, which are the rules that can accept a packet. It omits each condition that it
+//! cannot decode, so an exception may be wider than its rule, but never narrower. A connection that matches no exception is therefore
+//! certain to fail. Nothing is known about the others.
 
 use std::collections::BTreeSet;
 
@@ -65,14 +67,14 @@ pub enum TrackedState {
     Translated,
 }
 
-/// Some machines behind one interface.
+/// One end of some connections: the clients or the servers behind one interface.
 pub(super) struct End<'a> {
     /// A name, or a pattern.
     pub(super) interface: &'a str,
     pub(super) addresses: Ranges,
 }
 
-/// What some connections are for.
+/// The protocols and ports of some connections.
 pub(super) struct Service {
     pub(super) protocols: Ranges,
     /// The ports of the server.
@@ -131,6 +133,7 @@ impl ForwardPolicy {
 }
 
 impl Packets<'_> {
+    /// Whether at least one of the packets can meet the condition.
     fn may_meet(&self, condition: &ForwardCondition) -> bool {
         let translated_from = self.service.translated_from.as_ref();
         match condition {

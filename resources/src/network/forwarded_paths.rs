@@ -1,7 +1,8 @@
-//! Finds the paths that a packet or a rule of ours takes through a host, and the [`ForwardPolicy`] that closes them.
+//! Predicts whether another table, such as Docker's, drops the forwarded connections that one of our rules allows.
 //!
-//! Each pair of interfaces that a rule names is judged on its own. If the rule leaves the interface open, the routes tell the possible
-//! ones, and the rule is stopped only if all of these paths are.
+//! A *path* is a pair of an arriving and a leaving interface. For `allow any --forward --on wg0,wg1 --out-on eth0`, the paths from wg0 and
+//! from wg1 are each compared with the [`ForwardPolicy`] of the other table. If the rule names no interface at one end, the routes give the
+//! possible ones, and the rule counts as stopped only if all of those paths are.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -27,7 +28,7 @@ const PATHS_MAX: usize = 1_024;
 /// Upper limit for the published ports that are compared with one rule.
 const PUBLISHED_MAX: usize = 16;
 
-/// The policies that some rules meet, each with its IP version and its effect.
+/// The result of a prediction: for each forward policy and IP version, how many paths of our rules it stops.
 #[derive(Debug, Default)]
 pub struct ForeignDrops<'a>(BTreeMap<(Family, &'a ForeignDrop), Paths>);
 
@@ -38,11 +39,12 @@ struct Paths {
     open: usize,
 }
 
-/// The connections of a rule in one IP version.
-pub(super) struct Named<'a> {
+/// The connections that one of our rules allows, in one IP version.
+pub(super) struct RuleConnections<'a> {
     pub(super) clients: Peers<'a>,
     pub(super) servers: Peers<'a>,
     pub(super) service: Service,
+    /// Whether NAT translates the connections.
     is_nat: bool,
 }
 
@@ -58,7 +60,7 @@ pub(super) struct Peers<'a> {
 impl HostNetwork {
     /// The policy of another table that is certain to stop the connection with this first packet.
     ///
-    /// Here and below, `--past-docker` counts only after [`HostNetwork::with_consents`].
+    /// For this method and the following ones, `--past-docker` has an effect only if [`HostNetwork::with_consents`] was applied before.
     pub fn foreign_drop(&self, packet: &Packet) -> Option<&ForeignDrop> {
         let Path::Through { from, to } = &packet.path else { return None };
 
@@ -82,7 +84,9 @@ impl HostNetwork {
         if target.is_some_and(|target| self.is_own(target)) {
             return ForeignDrops::default();
         }
-        self.foreign_drops(|family| nat.needs_forwarding(family).then(|| Named::of_nat(nat, family)))
+        self.foreign_drops(|family| {
+            nat.needs_forwarding(family).then(|| RuleConnections::of_nat(nat, family))
+        })
     }
 
     /// The policies that stop an ingress rule. Only an Allow with leaving interfaces is meant for forwarded connections.
@@ -96,7 +100,7 @@ impl HostNetwork {
             }
 
             // A rule that names the target of a DNAT rule also sees the translated connections.
-            let mut named = Named::of_rule(rule, family);
+            let mut named = RuleConnections::of_rule(rule, family);
             let mut targets =
                 self.nat.iter().flat_map(|nat| nat.targets()).filter_map(|to| family.number(to.address?));
             if !rule.destination.nets.is_empty() && targets.any(|target| named.servers.addresses.has(target))
@@ -119,7 +123,7 @@ impl HostNetwork {
             return drops;
         }
 
-        let allowed = Named::of_rule(rule, Family::V4).service;
+        let allowed = RuleConnections::of_rule(rule, Family::V4).service;
         let is_allowed = |published: &Published| {
             allowed.protocols.has(published.protocol) && allowed.ports.has(published.port)
         };
@@ -137,17 +141,22 @@ impl HostNetwork {
                 let mut own = self.links().filter_map(|(_, own)| family.number(own.addr()));
                 let is_for_host = has_family(rule, family) && own.any(|address| servers.has(address));
 
-                (is_forwarded && is_for_host).then(|| Named::of_published(rule, &published, family))
+                (is_forwarded && is_for_host).then(|| RuleConnections::of_published(rule, &published, family))
             }));
         }
         drops
     }
 
-    fn foreign_drops<'a>(&self, named: impl Fn(Family) -> Option<Named<'a>>) -> ForeignDrops<'_> {
+    /// Counts the paths that each forward policy stops. `of_family` returns the connections of the rule in one IP version, if it has
+    /// any.
+    fn foreign_drops<'a>(
+        &self,
+        of_family: impl Fn(Family) -> Option<RuleConnections<'a>>,
+    ) -> ForeignDrops<'_> {
         let mut found = ForeignDrops::default();
         for policy in &self.forward_policies {
             let family = policy.family();
-            let Some(mut named) = named(family) else { continue };
+            let Some(mut named) = of_family(family) else { continue };
 
             let routed = self.routed_addresses(family);
             let clients = self.ends(&named.clients, &routed, family);
@@ -213,8 +222,9 @@ impl HostNetwork {
                 ends.push(End { interface, addresses: addresses.and(&peers.addresses) });
             }
 
-            // Any peer can be behind a VPN that is down. But Docker adds the rules for a later bridge together with that bridge. The
-            // node switches only the forwarding of IPv4 on.
+            // If no interface matches, it may be a VPN that is down, so assume that all peers are behind it. That does not hold for a
+            // bridge of Docker, which adds the rules for a bridge together with that bridge. For IPv6, the host must forward already,
+            // because the node switches only the forwarding of IPv4 on.
             let is_for_docker = pattern == DOCKER_BRIDGES || Bridge::of(pattern) == Some(Bridge::Containers);
             if ends.is_empty() && !is_for_docker && (family == Family::V4 || self.forwards_ipv6) {
                 ends.push(End { interface: pattern, addresses: peers.addresses.clone() });
@@ -256,13 +266,13 @@ impl<'a> ForeignDrops<'a> {
     }
 }
 
-impl<'a> Named<'a> {
-    pub(super) fn of_nat(nat: &'a Nat, family: Family) -> Named<'a> {
+impl<'a> RuleConnections<'a> {
+    pub(super) fn of_nat(nat: &'a Nat, family: Family) -> RuleConnections<'a> {
         let peers = |on, addresses| Peers { on, addresses, may_be_containers: false };
         let clients = peers(&nat.on, address_ranges(&nat.clients(family), family));
 
         match &nat.action {
-            NatAction::Masquerade(masquerading) => Named {
+            NatAction::Masquerade(masquerading) => RuleConnections {
                 clients,
                 servers: peers(&masquerading.out_on, family.addresses()),
                 service: any_service(),
@@ -275,7 +285,7 @@ impl<'a> Named<'a> {
                     ports: forward.port.map_or(dialled.clone(), |port| Ranges::of([port])),
                     translated_from: Some(dialled),
                 };
-                Named {
+                RuleConnections {
                     clients,
                     servers: peers(&[], Ranges::of(forward.address.map(number))),
                     service,
@@ -285,8 +295,8 @@ impl<'a> Named<'a> {
         }
     }
 
-    /// The result omits the negated conditions, so it can have more connections than the rule.
-    pub(super) fn of_rule(rule: &'a Rule, family: Family) -> Named<'a> {
+    /// The connections of a rule. Negated conditions are ignored, so the result can have more connections than the rule.
+    pub(super) fn of_rule(rule: &'a Rule, family: Family) -> RuleConnections<'a> {
         let mut service = any_service();
         if let Some(protocol) = rule.protocol {
             service.protocols = Ranges::of([protocol.number()]);
@@ -298,7 +308,7 @@ impl<'a> Named<'a> {
             }));
         }
 
-        Named {
+        RuleConnections {
             clients: Peers::of(&rule.source, family),
             servers: Peers::of(&rule.destination, family),
             service,
@@ -307,7 +317,7 @@ impl<'a> Named<'a> {
     }
 
     /// The connections of a rule to one published port.
-    fn of_published(rule: &'a Rule, published: &Published, family: Family) -> Named<'a> {
+    fn of_published(rule: &'a Rule, published: &Published, family: Family) -> RuleConnections<'a> {
         let addresses = Ranges::of(published.target.map(number));
         let service = Service {
             protocols: Ranges::of([published.protocol]),
@@ -315,7 +325,7 @@ impl<'a> Named<'a> {
             translated_from: Some(Ranges::of([published.port])),
         };
 
-        Named {
+        RuleConnections {
             clients: Peers::of(&rule.source, family),
             servers: Peers { on: &[], addresses, may_be_containers: false },
             service,
@@ -332,8 +342,9 @@ impl<'a> Named<'a> {
             from.iter().all(|from| to.iter().all(|to| policy.drops(from, to, &self.service)))
         };
 
-        // A rule for the clients of a VPN is stopped even if they reach a container. But a host that has only its uplink beside
-        // Docker's bridges routes for nobody else, unless it has NAT.
+        // Paths to and from Docker's bridges are usually ignored: a rule for the clients of a VPN counts as stopped even if they can reach
+        // a container. But if the uplink is the only other interface, a rule without NAT can only be meant for containers, so all paths
+        // count.
         let from = self.clients.without_containers(clients, policy);
         let to = self.servers.without_containers(servers, policy);
         let has_other_path = from.iter().any(|from| to.iter().any(|to| from.interface != to.interface));
@@ -361,11 +372,13 @@ impl<'a> Peers<'a> {
     }
 }
 
-/// Many firewalls accept ICMP, which does not make a rule for all ports work.
+/// The service of a rule without a protocol: all ports of TCP and UDP. ICMP is left out, because many firewalls accept it, and that does
+/// not make such a rule work.
 fn any_service() -> Service {
     Service { protocols: Ranges::of([TCP, UDP]), ports: port_ranges([(0, u16::MAX)]), translated_from: None }
 }
 
+/// Whether the protocol and the `ipVersion` of a rule admit this IP version.
 pub(super) fn has_family(rule: &Rule, family: Family) -> bool {
     let is_other_icmp =
         rule.protocol.is_some_and(|protocol| family.select(protocol.is_icmp_v6(), protocol.is_icmp()));

@@ -1,4 +1,7 @@
-//! The network of one host, and the way of a packet through it.
+//! [`HostNetwork`] describes the interfaces, routes and NAT rules of one host. Its methods calculate where a packet arrives, how it is
+//! translated, and where it leaves, before any policy applies.
+//!
+//! An *uplink* is an interface with a default route. The other files of this folder add further methods to the type.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -20,7 +23,7 @@ use crate::{Links, is_link_local_v6, is_visible_to_others};
 /// The kinds of interfaces whose peers reach each other only through a host.
 const VPN_KINDS: [&str; 2] = ["wireguard", "tun"];
 
-/// What decides about the way of a packet through a host.
+/// Everything that determines the path of a packet through a host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct HostNetwork {
@@ -33,7 +36,7 @@ pub struct HostNetwork {
     pub routing: Routing,
     /// Whether any interface forwards IPv4, apart from those that the node has switched on for NAT.
     pub forwards_ipv4: bool,
-    /// The names of the interfaces that do so while `ip_forward` is off.
+    /// The interfaces that forward IPv4 although `ip_forward` is off.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub forwards_ipv4_only_at: BTreeSet<String>,
     /// Whether the host forwards IPv6.
@@ -67,7 +70,7 @@ pub struct HostNetwork {
     /// Whether kube-proxy or a kubelet has rules on this host.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_kubernetes_rules: bool,
-    /// Whether its kernel cannot hold DNS responses for the node.
+    /// Whether the kernel lacks nfqueue, with which it holds DNS responses until the node has learnt their addresses.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lacks_queue: bool,
 }
@@ -91,7 +94,7 @@ pub struct Interface {
     /// Its names before a rename, and its alternative names. Packets have none of these.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub former_names: BTreeSet<String>,
-    /// What is behind a bridge whose name says nothing.
+    /// For a bridge without a well-known name: what the host has found behind it (`bridges.rs`).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub found: Option<FoundBridge>,
     /// For a bridge: whether the packets between its ports meet the rules. An older node does not tell.
@@ -120,7 +123,7 @@ pub struct Received<'a> {
 }
 
 impl HostNetwork {
-    /// Older nodes, and those that must not report addresses, describe only their DNAT rules.
+    /// Whether the host has reported its interfaces. Older nodes, and nodes that must not report addresses, report only their DNAT rules.
     pub fn is_described(&self) -> bool {
         !self.interfaces.is_empty()
     }
@@ -237,7 +240,8 @@ impl HostNetwork {
         if routed.is_empty() { self.link_of(destination) } else { routed }
     }
 
-    /// The same, and then the other uplinks if the source is in the internet.
+    /// All interfaces at which a packet can arrive: those of [`Self::arriving`], and then the other uplinks if the source is in the
+    /// internet.
     pub fn possible_arrivals(&self, source: IpAddr, destination: IpAddr) -> Vec<&str> {
         let mut names = self.arriving(source, destination);
         if self.routes_of_reply(source, destination).last().is_none_or(|route| route.is_default()) {
@@ -352,6 +356,7 @@ impl HostNetwork {
         target.apply(SocketAddr::new(primary.unwrap_or(destination.ip()), destination.port()))
     }
 
+    /// The routes that the reply to a packet from `source` to `destination` can take.
     fn routes_of_reply(&self, source: IpAddr, destination: IpAddr) -> Vec<&Route> {
         if is_link_local_v6(&source) {
             return Vec::new();
@@ -363,7 +368,7 @@ impl HostNetwork {
         self.routing.find(reply_arrives, destination, source)
     }
 
-    /// The interfaces to a network that have this address.
+    /// The interfaces that have this address, without the loopback interface.
     fn link_of(&self, own: IpAddr) -> Vec<&str> {
         self.links()
             .filter(|(name, net)| net.addr() == own && *name != LOOPBACK)

@@ -1,7 +1,8 @@
-//! Reduces the DNAT rules of a host to a size that every member can store.
+//! Reduces the DNAT rules of a host to a size that every member can store. A Kubernetes node, for example, can have thousands.
 //!
-//! An *outline* is one rule that stands for many. It has their addresses and ports in a few ranges, and no target. So it does not change
-//! when a pod is replaced, and it casts doubt only on the packets for those ranges.
+//! An *outline* is one rule that stands for many. It covers their addresses and ports with a few ranges, and has no target. For example,
+//! the rules of all ClusterIPs may become "TCP to 10.96.0.0/12 may be translated". An outline does not change when a pod is replaced, and
+//! it makes the result unknown only for the packets in its ranges.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +25,7 @@ const OUTPUT_VALUES_MAX: usize = 256;
 /// Upper limit for the networks of an outline, and for its ranges of ports.
 const RANGES_MAX: usize = 16;
 
-/// The addresses for which a rule translates.
+/// The destination addresses that a rule translates: only those of the host, only others, or possibly both.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Dialled {
     Host,
@@ -32,7 +33,7 @@ enum Dialled {
     Any,
 }
 
-/// What the rules of one outline have in common.
+/// What the rules of one outline have in common: the table, the IP version, and the kind of destination.
 type Group<'a> = (&'a str, Option<Family>, Dialled);
 
 impl HostNetwork {
@@ -49,7 +50,8 @@ impl HostNetwork {
         self.reduced(&self.output_nat, OUTPUT_VALUES_MAX)
     }
 
-    /// The rules for the addresses of the host, such as NodePorts, keep their targets if there is room.
+    /// Reduces the rules to at most `limit` values. The first attempt keeps the rules for the host's own addresses, such as NodePorts. The
+    /// second replaces all rules by outlines, and the last resort is one unknown rule.
     fn reduced(&self, rules: &[NatRule], limit: usize) -> Vec<NatRule> {
         let fits = |rules: &[NatRule]| rules.iter().map(NatRule::size).sum::<usize>() <= limit;
         if fits(rules) {
@@ -61,7 +63,8 @@ impl HostNetwork {
         attempts.find(|rules| fits(rules)).unwrap_or_else(|| vec![NatRule::unknown("(too many rules)")])
     }
 
-    /// Each outline takes the place of its first rule, so that no later rule seems to be certain.
+    /// Replaces each group of rules by its outline, except for the rules whose kind of destination is `kept`. An outline takes the position
+    /// of its first rule, so that no later rule seems certain to apply.
     fn with_outlines(&self, rules: &[NatRule], kept: Option<Dialled>) -> Vec<NatRule> {
         let mut reduced = Vec::new();
         let mut groups: BTreeMap<Group<'_>, (usize, Vec<&NatRule>)> = BTreeMap::new();
@@ -122,37 +125,30 @@ fn outline((table, family, dialled): Group<'_>, rules: &[&NatRule]) -> NatRule {
     NatRule { conditions, is_outline: true, ..NatRule::unknown(table) }
 }
 
-/// The values of all rules. `None` if one rule names none.
+/// Concatenates the values that `values` finds in each rule. `None` if one rule has no such condition, and so matches all values.
 fn of_all<T: Clone>(rules: &[&NatRule], values: fn(&NatRule) -> Option<&[T]>) -> Option<Vec<T>> {
     Some(rules.iter().map(|rule| values(rule)).collect::<Option<Vec<_>>>()?.concat())
 }
 
 fn family(rule: &NatRule) -> Option<Family> {
-    rule.conditions
-        .iter()
-        .find_map(|one| if let NatCondition::Family(family) = one { Some(*family) } else { None })
+    let mut conditions = rule.conditions.iter();
+    conditions.find_map(|one| if let NatCondition::Family(family) = one { Some(*family) } else { None })
 }
 
-/// The last condition of a kind is usually the narrowest one.
+/// The networks in the rule's last condition on the destination, which is usually the narrowest one.
 fn destinations(rule: &NatRule) -> Option<&[IpNet]> {
-    rule.conditions
-        .iter()
-        .rev()
-        .find_map(|one| if let NatCondition::Destination(nets) = one { Some(&nets[..]) } else { None })
+    let mut last_first = rule.conditions.iter().rev();
+    last_first.find_map(|one| if let NatCondition::Destination(nets) = one { Some(&nets[..]) } else { None })
 }
 
 fn protocols(rule: &NatRule) -> Option<&[u8]> {
-    rule.conditions
-        .iter()
-        .rev()
-        .find_map(|one| if let NatCondition::Protocols(all) = one { Some(&all[..]) } else { None })
+    let mut last_first = rule.conditions.iter().rev();
+    last_first.find_map(|one| if let NatCondition::Protocols(all) = one { Some(&all[..]) } else { None })
 }
 
 fn ports(rule: &NatRule) -> Option<&[(u16, u16)]> {
-    rule.conditions
-        .iter()
-        .rev()
-        .find_map(|one| if let NatCondition::Ports(all) = one { Some(&all[..]) } else { None })
+    let mut last_first = rule.conditions.iter().rev();
+    last_first.find_map(|one| if let NatCondition::Ports(all) = one { Some(&all[..]) } else { None })
 }
 
 /// At most [`RANGES_MAX`] networks that contain those of one IP version.

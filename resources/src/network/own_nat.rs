@@ -1,4 +1,6 @@
-//! Our own NAT in the network of a host. A host reports only the NAT of other programs, because ours follows from the policy.
+//! Adds our own port forwards and masquerading to the [`HostNetwork`] of a host, so that the evaluator can treat them like any other NAT.
+//!
+//! A host reports only the NAT of other programs, because ours follows from the NatPolicies in the store.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -21,11 +23,12 @@ pub const OWN_NAT_TABLE: &str = "inet appliance";
 pub const IPV6_FORWARDING: &str = "net.ipv6.conf.all.forwarding=1, and net.ipv6.conf.INTERFACE.accept_ra=2 for each interface \
     that gets its address or route from a router";
 
-/// A part of each advice that lets a host forward more than one rule needs, unless the host has closed forwarding.
+/// The warning that accompanies the advice to switch forwarding on, unless the host has `protect --forward closed` already.
 pub const CLOSE_FORWARDING_FIRST: &str = "Before you switch forwarding on, run `appliance protect --forward closed` on that \
     host, or its neighbours can reach all networks behind it";
 
-/// A TCP port of SSH or of the cluster, which only the forward of a whole address takes from these clients.
+/// A TCP port of SSH or of the cluster. The connections of these clients to it are exempt from port forwards, except from the forward of a
+/// whole address.
 pub struct ReservedPort {
     /// The port.
     pub port: u16,
@@ -129,6 +132,7 @@ impl HostNetwork {
         !self.forwards_ipv6 && nat.needs_forwarding(Family::V6) && is_meant
     }
 
+    /// Our port forward that has translated this packet, if there is one.
     fn forward_of(&self, packet: &Packet) -> Option<&PortForward> {
         let arriving = packet.path.interface(InterfaceSide::Arriving);
         if packet.translated_to.is_none() || !self.is_own(packet.destination.ip()) {
@@ -138,7 +142,7 @@ impl HostNetwork {
         nat::forward_for(&self.own_nat, arriving, packet.source.ip(), packet.protocol, packet.destination)
     }
 
-    /// One rule for each arriving interface.
+    /// Expresses a port forward as DNAT rules, one for each arriving interface.
     fn rules_of(&self, nat: &Nat, forward: &PortForward, reserved: &[ReservedPort]) -> Vec<NatRule> {
         let mut conditions = vec![NatCondition::Local];
         if !forward.is_whole_address() {

@@ -1,4 +1,5 @@
-//! Whether the packets of a host can have the interface that a rule names.
+//! Explains why an interface in a rule matches no packet on a host. For example, `--on eth0` matches nothing if eth0 is a port of `br0`,
+//! because the rules see its packets arrive at the bridge.
 
 use super::host::HostNetwork;
 use crate::rule::interface::matches;
@@ -6,16 +7,17 @@ use crate::rule::interface::matches;
 /// Why no packet has an interface.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoPackets<'a> {
-    /// The host has none with this name.
+    /// The host has no interface with this name.
     Absent,
-    /// It has this name now.
+    /// The interface was renamed, and has this name.
     Renamed(&'a str),
-    /// Its packets arrive at this bridge or bond.
+    /// The interface is a port of this bridge or bond, at which its packets arrive.
     PortOf(&'a str),
 }
 
 impl HostNetwork {
-    /// `None` if packets can match the pattern, or if the description is too incomplete to tell.
+    /// Why no packet matches a name or a pattern such as `wg*`. `None` if packets can match, or if the description is too incomplete to
+    /// tell.
     pub fn why_no_packets(&self, pattern: &str) -> Option<NoPackets<'_>> {
         let mut reason = None;
         for name in self.interfaces.keys().filter(|name| matches(pattern, name)) {

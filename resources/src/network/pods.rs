@@ -1,4 +1,5 @@
-//! Recognises the pod network of a Kubernetes node, and tells how advice names the place of a pod or a container.
+//! Recognises the pod network of a Kubernetes node. A pod gets a new address when it is replaced, so a suggested rule must name the
+//! interfaces or the network of the pods instead ([`HostNetwork::place_of`]).
 //!
 //! The names of the interfaces are the defaults of flannel, Calico, Cilium, kube-router and Weave. Only advice and warnings depend
 //! on them. No rule in a kernel does.
@@ -38,7 +39,8 @@ const TUNNELS: [(&str, &str); 13] = [
     ("cilium_wg0", "51871/udp"),
 ];
 
-/// The interfaces that a pod network creates only with the first pod of a node, each with a sign of that network.
+/// The interfaces that a pod network creates only with the first pod of a node. Each is paired with a tunnel that exists earlier, and shows
+/// that this pod network is installed.
 const LATE: [(&str, &str); 3] = [("cni0", "flannel*"), ("cali*", "vxlan.calico"), ("cali*", "tunl0")];
 
 /// Whether this is the name or the pattern of an interface of a pod network.
@@ -115,7 +117,7 @@ impl HostNetwork {
             && self.local_pod_routes().any(|net| net.contains(&address))
     }
 
-    /// The first prefix in a value of `interfacePrefix` that an interface has.
+    /// The first of the comma-separated `prefixes`, a value of `interfacePrefix`, with which the name of an interface begins.
     pub fn prefix_in_use<'p>(&self, prefixes: &'p str) -> Option<&'p str> {
         let mut prefixes = prefixes.split(',').map(str::trim).filter(|prefix| !prefix.is_empty());
 
@@ -129,8 +131,8 @@ impl HostNetwork {
         self.has_kubernetes_rules && !is_public(at.addr()) && !is_on_link
     }
 
-    /// What a rule of this host names in place of the address of a pod or a container, whose successor gets another address.
-    /// `None` for any other machine. `pod_networks` are those that the hosts of the cluster know.
+    /// The interfaces or networks that a rule of this host should name instead of the address of a pod or a container, because that address
+    /// is not stable. `None` for any other machine. `pod_networks` are those that the hosts of the cluster know.
     pub fn place_of(&self, address: IpAddr, pod_networks: &BTreeSet<IpNet>) -> Option<StableEnd> {
         let interface = self.interface_to(address).filter(|_| !self.is_own(address))?;
         if self.has_containers(interface) {

@@ -1,4 +1,7 @@
-//! The ports that the DNAT rules of a host publish, at its own addresses and at others.
+//! Lists the ports that a host *publishes*: those that a DNAT rule sends to another address or port.
+//!
+//! For example, `docker run -p 8080:80` publishes port 8080 at the host's own addresses, and kube-proxy publishes the ports of a service at
+//! the address of its load balancer.
 
 use std::net::IpAddr;
 
@@ -51,7 +54,8 @@ impl HostNetwork {
         })
     }
 
-    /// A rule that names no destination counts for the addresses of the host.
+    /// The values of [`Published::at`] for a rule. `None` stands for the host's own addresses, which is also the result if the rule names
+    /// no destination.
     fn destinations_of(&self, rule: &NatRule) -> Vec<Option<IpNet>> {
         let Some(nets) = rule.destinations() else { return vec![None] };
         if rule.conditions.contains(&NatCondition::Local) {

@@ -47,7 +47,8 @@ pub enum RouteKind {
     Local,
     /// The search continues with the next rule.
     Throw,
-    /// Some of them are behind the interfaces. Such a route replaces many others.
+    /// Some of them are behind the interfaces. The kernel has no such route: `summary.rs` creates one in place of many others, to limit the
+    /// size of the stored description.
     #[serde(other)]
     Partial,
 }
@@ -74,7 +75,7 @@ pub struct RoutingRule {
 }
 
 impl Routing {
-    /// Of the routes with the same destinations, the preferred one must come first.
+    /// Sorts the routes for lookups. Among routes with the same destinations, the caller must put the preferred one first.
     pub fn new(mut routes: Vec<Route>, rules: Vec<RoutingRule>) -> Routing {
         routes.sort_by_key(|route| {
             (Reverse(route.to.prefix_len()), route.kind != RouteKind::Partial, route.to)
@@ -88,10 +89,12 @@ impl Routing {
         interfaces_of(self.routes.iter().filter(has_version).filter(|route| route.is_default()))
     }
 
-    /// The route of a packet, after the partial routes that it may take instead.
+    /// Looks up the route of a packet as the kernel does. The result ends with that route, if there is one. Before it come the
+    /// [partial](RouteKind::Partial) routes that the packet may take instead.
     pub(super) fn find(&self, arriving: &str, source: IpAddr, destination: IpAddr) -> Vec<&Route> {
         let rules = self.rules.iter().filter(|rule| rule.matches(arriving, source, destination));
         let tables = rules.map(|rule| (rule.table, rule.prefix_min)).chain([(Some(MAIN_TABLE), 0)]);
+
         let mut found = Vec::new();
         for (table, prefix_min) in tables {
             let Some(table) = table else { break };

@@ -1,4 +1,7 @@
-//! The source with which a packet leaves a host, after our own masquerading and that of other programs.
+//! Calculates the source address with which a packet leaves a host, after our own masquerading and the SNAT rules of other programs.
+//!
+//! The host cannot decode every rule of another program. So conditions have three values, with `None` for unknown, and a result can have a
+//! *doubt*: a rule that may or may not apply.
 
 use std::net::IpAddr;
 
@@ -21,9 +24,9 @@ const NO_INTERFACE: &str = "";
 /// What the rules of a host do with the source of a packet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SourceTranslation<'a> {
-    /// The table of the rule that is known to change it, and the new source.
+    /// If a rule is known to change the source: its table, and the new source.
     pub found: Option<(&'a str, IpAddr)>,
-    /// The table of a rule that may give it another source than that.
+    /// The table of a rule that may apply, and would lead to another source.
     pub doubt: Option<&'a str>,
 }
 
@@ -54,6 +57,7 @@ impl HostNetwork {
     pub fn foreign_source_translation(&self, packet: &Packet) -> SourceTranslation<'_> {
         let Some(departure) = self.departure(packet) else { return SourceTranslation::default() };
 
+        // Collect the rules that may apply, up to the first one that certainly does.
         let mut found = None;
         let mut possible = Vec::new();
         for rule in &self.source_nat {
@@ -85,8 +89,10 @@ impl HostNetwork {
         }
     }
 
-    /// The table whose rule takes the clients of a masquerading first, and gives them another source than this one. Many hypervisors
-    /// have such a rule for all guests. The clients are those in the networks `from`, or else those at the interfaces `on`.
+    /// Checks whether another table overrides our `masquerade --source`. Returns the table whose rule translates the clients first, and
+    /// gives them another address than `source`. Many hypervisors have such a rule for all guests.
+    ///
+    /// The clients are those in the networks `from`, or else those at the interfaces `on`.
     pub fn earlier_source_table(&self, source: IpAddr, on: &[String], from: &[IpNet]) -> Option<&str> {
         if self.source_nat.is_empty() {
             return None;

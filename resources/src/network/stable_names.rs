@@ -1,6 +1,7 @@
-//! How advice names interfaces. Docker calls a bridge `br-ID`, and each `docker compose down` and `up` changes the id.
+//! Chooses interface names that stay valid, for the rules that we suggest to the user.
 //!
-//! So advice says `br-*`. If that would also match an interface such as a router's `br-lan`, it adds the networks of the containers.
+//! Docker calls a bridge `br-ID`, and each `docker compose down` and `up` changes the id. So a suggested rule says `br-*`. If that would
+//! also match an interface such as a router's `br-lan`, the rule is limited to the networks of the containers too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +23,7 @@ pub(super) const DOCKER_BRIDGES: &str = "br-*";
 pub struct StableNames {
     /// The networks of each bridge with a generated name.
     generated: BTreeMap<String, BTreeSet<IpNet>>,
-    /// Those that do not lead to containers.
+    /// The interfaces that `br-*` matches although they do not lead to containers.
     others: BTreeSet<String>,
 }
 
@@ -36,7 +37,7 @@ pub struct StableEnd {
 }
 
 impl StableNames {
-    /// For a rule that applies to all of these hosts.
+    /// Collects the interfaces of all hosts to which a rule will apply.
     pub fn of<'a>(hosts: impl IntoIterator<Item = &'a HostNetwork>) -> StableNames {
         let mut names = StableNames::default();
         for host in hosts {
@@ -58,7 +59,7 @@ impl StableNames {
         self.generated.is_empty()
     }
 
-    /// The ends that together stand for these interfaces. Each needs a rule of its own.
+    /// Replaces the generated names among these interfaces by `br-*`. The result can have two ends, each of which needs a rule of its own.
     pub fn replace(&self, names: impl IntoIterator<Item = impl ToString>) -> Vec<StableEnd> {
         let names = names.into_iter().map(|name| name.to_string());
         let (generated, mut kept): (Vec<_>, Vec<_>) =

@@ -1,4 +1,5 @@
-//! Reduces a description to what every member of the cluster stores: it has a bounded size, and seldom changes.
+//! Reduces the [`HostNetwork`] of a host to the summary that every member of the cluster stores. The summary has a bounded size, and omits
+//! what changes often, such as the interface of each container.
 //!
 //! Traces, PolicyTests and warnings use the summary. No rule in a kernel depends on it.
 
@@ -49,12 +50,15 @@ impl HostNetwork {
                 listed.push((name.clone(), interface));
             }
         }
+
+        // If there are too many interfaces, prefer the uplinks, and then those with an address.
         let uplinks = Family::ALL.map(|family| self.routing.uplinks(family)).concat();
         listed.sort_by_key(|(name, interface)| {
             (!uplinks.contains(&name.as_str()), interface.addresses.is_empty())
         });
         let omits_interfaces = self.omits_interfaces || listed.len() > STORED_INTERFACES_MAX;
         listed.truncate(STORED_INTERFACES_MAX);
+
         // One address is reserved for each interface.
         let mut room = REPORTED_ADDRESSES_MAX - listed.len();
         for (_, interface) in &mut listed {
@@ -68,10 +72,13 @@ impl HostNetwork {
             route.interfaces.retain(|name| interfaces.contains_key(name));
         }
         let rules = self.routing.rules.iter().take(STORED_ROUTES_MAX).cloned().collect();
+
         let mut forwards_ipv4_only_at = self.forwards_ipv4_only_at.clone();
         forwards_ipv4_only_at.retain(|name| interfaces.contains_key(name));
         let forward_policies =
             self.forward_policies.iter().take(OTHER_FIREWALLS_MAX).map(ForwardPolicy::summary);
+        let known_filters = [DOCKER, LIBVIRT].map(str::to_owned).into_iter();
+        let other_firewalls = self.other_firewalls.iter().take(OTHER_FIREWALLS_MAX);
 
         HostNetwork {
             interfaces,
@@ -84,21 +91,12 @@ impl HostNetwork {
             output_nat: self.stored_output_nat(),
             source_nat: self.stored_source_nat(),
             own_nat: Vec::new(),
-            forward_filters: [DOCKER, LIBVIRT]
-                .map(str::to_owned)
-                .into_iter()
-                .filter(|name| self.forward_filters.contains(name))
-                .collect(),
+            forward_filters: known_filters.filter(|name| self.forward_filters.contains(name)).collect(),
             forward_policies: forward_policies.collect(),
             pod_networks: self.pod_networks.iter().copied().take(POD_NETWORKS_MAX).collect(),
             has_kubernetes_rules: self.has_kubernetes_rules,
             lacks_queue: self.lacks_queue,
-            other_firewalls: self
-                .other_firewalls
-                .iter()
-                .take(OTHER_FIREWALLS_MAX)
-                .map(|name| name.replace(char::is_control, " "))
-                .collect(),
+            other_firewalls: other_firewalls.map(|name| name.replace(char::is_control, " ")).collect(),
             resolvers: self.resolvers.iter().copied().take(RESOLVERS_MAX).collect(),
         }
     }
@@ -123,6 +121,9 @@ impl HostNetwork {
         if count <= STORED_ROUTES_MAX {
             return routes;
         }
+
+        // Default routes, the routes of links and special routes are never merged. The others are grouped by table, IP version and
+        // interfaces.
         let mut kept = Vec::new();
         let mut groups: BTreeMap<_, Vec<Route>> = BTreeMap::new();
         for route in routes {
@@ -135,6 +136,8 @@ impl HostNetwork {
             }
         }
         kept.sort_by_key(|route| !route.is_default());
+
+        // Merge the largest groups first.
         let mut groups: Vec<Vec<Route>> = groups.into_values().collect();
         groups.sort_by_key(Vec::len);
         for group in groups.into_iter().rev() {
@@ -151,13 +154,14 @@ impl HostNetwork {
     }
 }
 
-/// Each start of a container or a virtual machine adds such a port, and its packets arrive at the bridge.
+/// Whether this is the bridge port of a container or a virtual machine. The summary omits such ports: each start of a guest adds one, and
+/// their packets arrive at the bridge anyway.
 fn is_port_of_guest(name: &str, interface: &Interface) -> bool {
     let has_address = interface.addresses.iter().any(|net| is_visible_to_others(&net.addr()));
     interface.port_of.is_some() && !has_address && (name.starts_with("veth") || interface.kind == "tun")
 }
 
-/// Operators read these texts in their terminals, also those of a restricted host.
+/// Whether the names of an interface are free of control characters. They are shown in terminals, and may come from a restricted host.
 fn is_printable(name: &String, interface: &Interface) -> bool {
     let Interface { addresses: _, kind, port_of, on_top_of, former_names, found: _, bridge_filter: _ } =
         interface;

@@ -1,6 +1,9 @@
-//! The rules of other tables that change the destination of a packet (DNAT), as their host reports them.
+//! Applies the DNAT rules that a host has reported to a packet, to find its new destination.
 //!
 //! A published port of a container is such a rule. The packet is then forwarded, and meets other policies than one for the host.
+//!
+//! The result need not be a single destination. A rule of a load balancer chooses among its targets by chance. And if the host could not
+//! decode a rule, it is unknown whether that rule applies, which the result records as a *doubt*.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -27,11 +30,11 @@ pub struct Arrival<'a> {
 pub struct Translation<'a> {
     /// The table and the first target of the first rule that is known to match.
     pub found: Option<(&'a str, &'a NatTarget)>,
-    /// The table of a rule that may take the packet before the last of the `matching` ones.
+    /// The table of the first rule in `doubtful`.
     pub doubt: Option<&'a str>,
     /// The rules that are known to match. All but the last one take only some connections, by chance.
     pub matching: Vec<&'a NatRule>,
-    /// The rules that cause the `doubt`.
+    /// The rules that may take the packet before the last of the `matching` ones, but whose conditions or target are not known.
     pub doubtful: Vec<&'a NatRule>,
 }
 
@@ -96,7 +99,7 @@ impl Arrival<'_> {
         all(conditions.iter().map(|condition| self.meets(condition)))
     }
 
-    /// `None` if that is not known.
+    /// Whether the packet meets the condition. `None` if that is not known.
     pub(super) fn meets(&self, condition: &NatCondition) -> Option<bool> {
         let port = self.destination.port();
         Some(match condition {

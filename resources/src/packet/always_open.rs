@@ -11,8 +11,11 @@ use crate::address::Family;
 /// The ICMPv6 types of neighbour discovery, and of multicast listener discovery, without which a switch stops forwarding it.
 pub const NEIGHBOUR_DISCOVERY: &[u8] = &[130, 131, 132, 133, 134, 135, 136, 143];
 
-/// The `SO_PRIORITY` of the node's sockets to its entry, its proxy and other members. Only a process with `CAP_NET_ADMIN` or
-/// `CAP_NET_RAW` can set it. Unlike a mark, it does not disturb policy routing. Queues read its last four bits, which are the default.
+/// The `SO_PRIORITY` by which the kernel rules recognise the node's own connections to the address at which it enters the cluster, to its
+/// proxy and to other members.
+///
+/// Only a process with `CAP_NET_ADMIN` or `CAP_NET_RAW` can set it. Unlike a mark, it does not disturb policy routing. Queueing disciplines
+/// read its last four bits, which have the default value.
 pub const NODE_PRIORITY: u32 = 0x6170_0010;
 
 /// The UDP packets with which a host gets and renews its addresses.
@@ -37,7 +40,8 @@ pub struct Dhcp {
     pub destination: u16,
 }
 
-/// What is open in addition to the failsafe ports. Calico has no such exceptions.
+/// The traffic that a host accepts in addition to the failsafe ports. Each boolean switches one exception on. Calico has no such
+/// exceptions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AlwaysOpen {
     /// [`NEIGHBOUR_DISCOVERY`], IGMP and [`DHCP`]. Without them, the host loses its addresses, neighbours and multicast groups.

@@ -1,4 +1,5 @@
-//! What can decide about a packet instead of a rule, in traces and in records of traffic.
+//! The reasons for a verdict other than a rule of a policy, such as a failsafe port or the end of a tier. Traces and records of traffic
+//! show one of them where no rule has decided.
 //!
 //! The names are values of the API. Clients and members of other versions compare them, so they must not change.
 
@@ -6,7 +7,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// What a packet meets instead of a rule.
+/// A built-in check or another cause that has decided about a packet.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Check {
     /// A failsafe port.
@@ -27,7 +28,7 @@ pub enum Check {
     /// The packet stays within a bridge, and the kernel does not show it to the rules.
     #[serde(rename = "bridged")]
     Bridged,
-    /// A change takes the masquerading or the port forward from a connection.
+    /// A change removes the masquerading or the port forward that the connection needs.
     #[serde(rename = "end of its NAT")]
     NatEnds,
     /// The host only records what it would deny.

@@ -1,4 +1,5 @@
-//! A trace of real packets: what a host is asked, and what it has recorded.
+//! The messages of a *live trace*, in which the kernel records the rules that real packets meet. A host receives a [`TraceCommand`], and
+//! replies with a [`Recording`].
 //!
 //! `V` is the type of a verdict, and `A` that of an action. A client reads both as text, because a newer node can have more values.
 
@@ -18,7 +19,7 @@ use crate::{Action, Kind, ResourceKey};
 /// The longest trace.
 pub const DURATION_MAX: Duration = Duration::from_secs(10 * 60);
 
-/// Pairs of addresses in one trace. Each is a rule that all packets of the host meet.
+/// Upper limit for the flows in one trace. Each flow is a kernel rule that all packets of the host meet.
 pub const FLOWS_MAX: usize = 64;
 
 /// What a host does with a trace.
@@ -32,7 +33,7 @@ pub enum TraceCommand {
         /// After this time, the kernel traces no more packets.
         duration: Duration,
     },
-    /// Continue it.
+    /// Return the packets so far, and continue.
     Read,
     /// End it.
     Stop,
@@ -56,7 +57,7 @@ pub struct Flow {
 }
 
 impl Flow {
-    /// The server, as `to` of a question.
+    /// The server in the form in which a request for a trace names it, such as `10.0.0.5:443/tcp`.
     pub fn server(&self) -> String {
         let icmp = self.icmp_type.map(|r#type| IcmpMessage { r#type, code: 0 });
         let message =
@@ -85,7 +86,7 @@ pub struct TracedPacket<V = Verdict, A: Default = Action> {
     pub count: u64,
     /// The address of the client.
     pub from: String,
-    /// The server, as `to` of a question.
+    /// The server, in the form of [`Flow::server`].
     pub to: String,
     /// The new destination, if the host has translated it.
     #[serde(skip_serializing_if = "Option::is_none")]

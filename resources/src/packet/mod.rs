@@ -216,7 +216,7 @@ fn reply_type(protocol: u8, request: u8) -> Option<u8> {
     }
 }
 
-/// The port of a client that names none: one of those that Linux chooses.
+/// The source port that is assumed if the user names none. It is in the range of Linux's ephemeral ports.
 pub const CLIENT_PORT: u16 = 40_000;
 
 /// The ICMP message of `ping`.
@@ -224,7 +224,8 @@ pub const ECHO_REQUEST: u8 = 8;
 /// The same in ICMPv6.
 pub const ECHO_REQUEST_V6: u8 = 128;
 
-/// What the packet contains, apart from its addresses.
+/// The headers of a packet above IP: its protocol, and its ports or its ICMP type. Together with two addresses and a path, it makes a
+/// [`Packet`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransportMessage {
     /// The protocol number.
@@ -259,7 +260,7 @@ impl TransportMessage {
         Packet { icmp: self.icmp, connection: ConnectionState::of_first(self.protocol, self.icmp), ..packet }
     }
 
-    /// The client with this address, as `from` of a question.
+    /// The client in the form in which a request for a trace names it: the address, with the port unless that is the default.
     pub fn client(&self, address: IpAddr) -> String {
         match self.source_port {
             0 | CLIENT_PORT => address.to_string(),
@@ -267,7 +268,7 @@ impl TransportMessage {
         }
     }
 
-    /// The server with this address, as `to` of a question.
+    /// The server in the form in which a request for a trace names it, such as `10.0.0.5:443/tcp` or `10.0.0.5/icmp:8`.
     pub fn server(&self, address: IpAddr) -> String {
         let known = ProtocolName::ALL.iter().find(|known| known.number() == self.protocol);
         let protocol = known.map_or(self.protocol.to_string(), |known| known.as_str().to_lowercase());

@@ -9,6 +9,9 @@
 //! * It also applies to pods at `cali…` interfaces, while the cluster has no WorkloadEndpoint.
 //! * Where a failsafe port opens outgoing DNS over UDP, the host also reaches its resolvers over TCP.
 //! * The host reaches its containers unless a rule denies that, because Docker's proxy serves published ports in this way.
+//!
+//! Its FelixConfiguration `node.NAME` keeps SSH open with failsafe ports. Annotations there record what `protect` has added, so that a
+//! later `protect` or `unprotect` leaves the settings of an administrator alone. In this file, `own` is that object.
 
 mod outgoing;
 mod scope;
@@ -49,7 +52,7 @@ pub const COMMENT_MAX: usize = 256;
 /// The annotation of a FelixConfiguration with the settings that the protection has added, separated by commas.
 pub const ADDED: &str = "appliance/added-by-protect";
 
-/// Its annotations with the [`Ssh`] ports, clients and interfaces.
+/// The annotations of a FelixConfiguration that record the ports, clients and interfaces of [`Ssh`].
 const SSH_PORTS: &str = "appliance/ssh-ports";
 const SSH_FROM: &str = "appliance/ssh-from";
 const SSH_ON: &str = "appliance/ssh-on";
@@ -108,7 +111,8 @@ pub fn host_of_endpoint(key: &ResourceKey) -> Option<&str> {
     if key.kind == Kind::HostEndpoint { key.name.strip_prefix("protected-") } else { None }
 }
 
-/// Whether `protect` has written this endpoint for its host. Users can give other endpoints the label [`PROTECTED`] too.
+/// Whether `protect` has written this endpoint for its host. The label [`PROTECTED`] alone does not show that, because users can set it
+/// too.
 pub fn is_own_endpoint(endpoint: &HostEndpoint) -> bool {
     endpoint.is_protected() && endpoint.metadata.name == endpoint_key(&endpoint.spec.node).name
 }
@@ -208,7 +212,10 @@ impl Ssh {
         !self.from.is_empty() || !self.on.is_empty()
     }
 
-    /// The failsafe ports that an administrator has chosen, with these. A new port is open to the same clients as port 22.
+    /// Adds the failsafe ports for SSH to those that an administrator has `chosen`.
+    ///
+    /// If SSH is restricted, the chosen entries for its ports are replaced by restricted copies. A port without a chosen entry is open to
+    /// the same clients as port 22.
     fn add_to(&self, chosen: &[ProtoPort]) -> Vec<ProtoPort> {
         let is_at = |open: &ProtoPort, port: u16| (open.protocol.number(), open.port) == (TCP, port);
         let mut all = chosen.to_vec();
@@ -264,8 +271,10 @@ impl Ssh {
     }
 }
 
-/// The FelixConfiguration of a host whose failsafe ports are its SSH ports and outgoing DNS. `all` are the stored ones, and `labels`
-/// those of its Node. Failsafe ports that an administrator has chosen stay, and are copied only if they lack SSH.
+/// Builds the FelixConfiguration of a protected host, with failsafe ports for SSH and for outgoing DNS. `all` are the stored
+/// FelixConfigurations, and `labels` those of the host's Node.
+///
+/// Failsafe ports that an administrator has chosen stay in force. They are copied into the host's object only if SSH needs other entries.
 pub fn configuration(
     node: &str,
     labels: &Labels,
@@ -276,6 +285,8 @@ pub fn configuration(
     let stored = all.iter().find(|stored| stored.metadata.name == name).cloned();
     let mut own = stored
         .unwrap_or_else(|| FelixConfiguration { metadata: ObjectMeta::named(&name), ..Default::default() });
+
+    // Undo the earlier protection, so that only the settings of an administrator remain.
     let earlier = Ssh::of(&own);
     remove_protection(&mut own);
     // In a list that an administrator has chosen, an earlier `--ssh-on` has changed the entries themselves.
@@ -284,8 +295,10 @@ pub fn configuration(
             open.interface.take_if(|name| earlier.on.contains(name));
         }
     }
+
     let merged = for_node(node, labels, all.iter().filter(|other| other.metadata.name != name).chain([&own]));
-    let ([inbound, outbound], mut added) = (FAILSAFE_SETTINGS, Vec::new());
+    let [inbound, outbound] = FAILSAFE_SETTINGS;
+    let mut added = Vec::new();
 
     let chosen = merged.spec.failsafe_inbound_host_ports.filter(|_| merged.sources.contains_key(inbound));
     let ports = ssh.add_to(chosen.as_deref().unwrap_or_default());
@@ -296,6 +309,7 @@ pub fn configuration(
         own.spec.failsafe_outbound_host_ports = Some(vec![OUTGOING_DNS]);
         added.push(outbound);
     }
+
     let ports: Vec<String> = ssh.ports.iter().map(u16::to_string).collect();
     annotate(&mut own, ADDED, added.join(","));
     annotate(&mut own, SSH_PORTS, ports.join(","));
@@ -318,12 +332,13 @@ fn annotate(own: &mut FelixConfiguration, key: &str, list: String) {
     }
 }
 
+/// Removes the annotations of `protect`, and the lists of failsafe ports that it has added.
 fn remove_protection(own: &mut FelixConfiguration) {
     let [added, ..] = [ADDED, SSH_PORTS, SSH_FROM, SSH_ON]
         .map(|key| own.metadata.annotations.remove(key).unwrap_or_default());
     let [inbound, outbound] = FAILSAFE_SETTINGS.map(|setting| added.split(',').any(|added| added == setting));
     own.spec.failsafe_inbound_host_ports.take_if(|_| inbound);
-    // An administrator has edited any other list. Replacing it would open the DNS that a VPN kill switch has closed.
+    // The outbound list is removed only if it is unchanged. Replacing an edited one could open the DNS that a VPN kill switch has closed.
     own.spec.failsafe_outbound_host_ports.take_if(|ports| outbound && *ports == [OUTGOING_DNS]);
 }
 

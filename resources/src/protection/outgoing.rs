@@ -1,7 +1,8 @@
-//! What a protected host does with the outgoing connections that no rule allows.
+//! The setting `protect --outgoing`: what a protected host does with the outgoing connections that no rule allows. A label of the host's
+//! endpoint stores it.
 //!
-//! The shared policy `protected-outgoing` admits them unless the label is `closed`. So an observation has the verdicts of an open
-//! host, also on versions that do not know the value `observe`, and needs no feature level.
+//! The shared policy `protected-outgoing` allows these connections unless the label is `closed`. So with `observe`, the verdicts are those
+//! of `open`, also on versions that do not know that value, and it needs no feature level.
 
 use crate::Labels;
 

@@ -1,6 +1,8 @@
-//! How a protected host treats its guests, and the packets that it forwards.
+//! The [`Scope`] of a protection: how a protected host treats its guests, and the packets that it forwards. The labels and annotations of
+//! its endpoint store these settings.
 //!
-//! A guest is a container or a virtual machine behind a bridge of the host.
+//! A *guest* is a container or a virtual machine behind a bridge of the host. Such a bridge is known by its name, as `docker0` is
+//! ([`Bridge`]), is declared with `protect --guests`, or is *found* by the host from its ports and from Docker's rules ([`FoundBridge`]).
 
 use serde::{Deserialize, Serialize};
 
@@ -33,18 +35,18 @@ pub const DHCP_SERVER_PORTS: [u16; 2] = [67, 547];
 /// The services of the host for its containers and virtual machines, as protocol and port: DNS, DHCP and DHCPv6.
 pub const BRIDGE_SERVICES: [(u8, u16); 4] = [(TCP, 53), (UDP, 53), (UDP, 67), (UDP, 547)];
 
-/// What the endpoint of a protected host says beyond its policy.
+/// The settings of a protected host that are not expressed as policy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Scope {
     /// Whether forwarded connections need a rule, except those to published ports and those within one guest bridge.
     pub closes_forwarding: bool,
     /// Whether the policy for published ports applies to guests, and only containers reach the addresses of containers.
     pub filters_guests: bool,
-    /// Whether a [`FoundBridge`] counts.
+    /// Whether the protection also applies to each [`FoundBridge`].
     pub finds_bridges: bool,
     /// Whether the interfaces of workloads are filtered like any other, unless they are closed.
     pub filters_pods: bool,
-    /// The patterns of further guest bridges.
+    /// The patterns of the further guest bridges that `protect --guests` has declared.
     pub declared: Vec<String>,
 }
 
@@ -62,7 +64,8 @@ impl Scope {
         })
     }
 
-    /// Whether the endpoint has all that `protect` writes today. An upgrade closes nothing, so an older one lacks some of it.
+    /// Whether the endpoint has all settings that this version of `protect` writes. An endpoint from an older version lacks some, because
+    /// an upgrade must not close anything.
     pub fn is_current(&self) -> bool {
         self.filters_guests && self.finds_bridges && self.filters_pods
     }
@@ -77,7 +80,7 @@ impl Scope {
         }
     }
 
-    /// The same for an interface that may have no address, and may extend another bridge.
+    /// Like [`Scope::bridge`], but a bridge that only [extends](FoundBridge::Extends) a guest bridge counts too.
     pub fn bridge_with(&self, name: &str, found: Option<&FoundBridge>) -> Option<Bridge> {
         self.bridge(name).or_else(|| match found {
             Some(FoundBridge::Extends(main)) if self.finds_bridges && self.bridge(main).is_some() => {
@@ -127,12 +130,12 @@ impl Bridge {
     }
 }
 
-/// A bridge that the host has recognised by facts, and not by its name.
+/// A bridge that the host has recognised by its ports or by the rules of Docker and Podman, and not by its name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum FoundBridge {
-    /// A network of Docker or Podman. Their rules are the evidence, and another table must not open anything. So this only closes
-    /// the addresses of the containers, and gives them none of the rights of a [`Bridge`].
+    /// A network of Docker or Podman. The evidence can come from another table, which must never make us open anything. So the host closes
+    /// the addresses of these containers, but gives them none of the rights of a [`Bridge`].
     Containers,
     /// It only connects guests to this other bridge, as `fwbr*` of Proxmox does.
     Extends(String),
@@ -149,8 +152,9 @@ pub fn is_generated_name(interface: &str) -> bool {
     interface.strip_prefix("br-").is_some_and(is_id)
 }
 
-/// Whether commands write the policies of this tier. A command closes only what it names, so these policies do not make a router
-/// drop the connections of which it sees only one direction.
+/// Whether commands such as `deny` write the policies of this tier.
+///
+/// A command closes only what it names. So these policies do not make a router drop the connections of which it sees only one direction.
 pub fn is_tier_of_commands(name: &str) -> bool {
     [DENY_TIER, FORWARD_TIER, LOCAL_TIER].contains(&name)
 }

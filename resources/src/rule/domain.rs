@@ -18,9 +18,10 @@ const WILDCARD: &str = "*.";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AddressNames {
-    /// The names that the server follows, and that have the address of the client.
+    /// The names in ingress rules that the server has looked up, and that resolve to the address of the client.
     pub source: Vec<String>,
-    /// The names whose responses have given the client the address of the server. A pattern stands for a name that it has forgotten.
+    /// The names whose DNS responses have given the client the address of the server. If the client's host has forgotten the exact name,
+    /// the entry is the pattern that matched it.
     pub destination: Vec<String>,
 }
 

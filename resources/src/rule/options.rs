@@ -1,6 +1,7 @@
-//! What a rule can do here, but not in Calico: reject, limit new connections, pass Docker, and end at a time.
+//! What a rule can do here, but not in Calico: reject, limit new connections, pass Docker, end at a time, exclude addresses, and compare
+//! the destination before NAT.
 //!
-//! These are annotations of the rule, so they survive a round trip through Calico's programs.
+//! These options are annotations of the rule, such as `appliance/limit: 6/30s`, so they survive a round trip through Calico's programs.
 
 use std::fmt;
 use std::str::FromStr;
@@ -17,12 +18,17 @@ pub const REJECT: &str = "appliance/reject";
 pub const LIMIT: &str = "appliance/limit";
 /// The annotation of an Allow rule whose forwarded connections pass the FORWARD policy of Docker.
 pub const PAST_DOCKER: &str = "appliance/past-docker";
-/// The annotation of a rule whose `notSelector` excludes addresses. Beside a `selector`, Calico's excludes only objects, so a host
-/// could be no exception from a list that has its address.
-pub const EXCEPT: &str = "appliance/except";
-/// The annotation of a rule that compares the address and the port that the client has dialled, even in a stage after NAT.
+/// The annotation that makes the `notSelector` of a rule exclude addresses instead of objects. `deny --except` sets it.
 ///
-/// A policy that has only Allow rules of this kind opens single services. So it does not make its tier deny other forwarded packets.
+/// If a rule has both selectors, Calico matches the addresses of the objects that meet `selector` and not `notSelector`. So in
+/// `deny --from blocklist --except web1`, web1 would still be denied if the list contained its address. With this annotation, the addresses
+/// of web1 never match, whichever object has them.
+pub const EXCEPT: &str = "appliance/except";
+/// The annotation that makes a rule compare the destination to which the client has connected, even in a stage after NAT. `--address` sets
+/// it.
+///
+/// A policy with only Allow rules of this kind is meant to open single services. Unlike other policies, it does not make its tier deny the
+/// remaining forwarded packets.
 pub const BEFORE_NAT: &str = "appliance/before-nat";
 /// All annotations of a rule that have an effect.
 pub const ALL: [&str; 6] = [REJECT, LIMIT, EXPIRES, PAST_DOCKER, EXCEPT, BEFORE_NAT];
@@ -48,7 +54,7 @@ pub struct RuleOptions {
     pub expires: Option<Time>,
 }
 
-/// A source can open `connections` at once, and regains them evenly within `seconds`.
+/// A rate limit, as a token bucket for each source: the source can open `connections` at once, and regains them evenly within `seconds`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Limit {
     /// At least 1.
@@ -60,7 +66,7 @@ pub struct Limit {
 }
 
 impl Rule {
-    /// Validation refuses invalid values; they count as missing.
+    /// Reads the options from the annotations. An invalid value, which validation refuses, counts as missing.
     pub fn options(&self) -> RuleOptions {
         let Some(RuleMetadata { annotations }) = &self.metadata else { return RuleOptions::default() };
         RuleOptions {
@@ -133,6 +139,7 @@ impl FromStr for Limit {
             Some(rate) => (rate, true),
             None => (text, false),
         };
+
         let parts = rate.split_once('/').and_then(|(connections, period)| {
             let period = match period.trim() {
                 "s" | "second" => "1s",
@@ -145,6 +152,7 @@ impl FromStr for Limit {
         });
         let (connections, period) =
             parts.ok_or("must be a number of connections and a time, for example 6/30s")?;
+
         if !(1..=CONNECTIONS_MAX).contains(&connections) {
             return Err(format!("must allow 1 to {CONNECTIONS_MAX} connections"));
         }

@@ -1,6 +1,10 @@
-//! Compares the conditions of rules without other objects, for warnings.
+//! Compares the conditions of two rules: whether one covers the other, and whether a packet can match both. Warnings use this, for example
+//! to report a rule that an earlier one makes useless.
 //!
-//! Each function is true only if that is certain. Two different selectors or port names are never comparable.
+//! The comparison sees only the rules, and not the objects that their selectors match. So each function returns true only if that is
+//! certain, and two different selectors or port names are never comparable.
+//!
+//! The functions destructure a rule without `..`, so that a new field does not compile until it is handled here.
 
 use std::cell::Cell;
 
@@ -90,6 +94,7 @@ impl<'a> Conditions<'a> {
         self.rule.destination == EntityRule::default()
     }
 
+    /// The number of networks and ports in the rule.
     fn items(&self) -> usize {
         let items = |end: &End<'_>| {
             end.nets.len() + end.not_nets.len() + end.entity.ports.len() + end.entity.not_ports.len()
@@ -175,6 +180,7 @@ impl Comparer {
             && a.ends.iter().zip(&b.ends).all(|(a, b)| a.overlaps(b))
     }
 
+    /// Deducts the cost of comparing two rules from the budget. Returns false if the budget is used up.
     fn charge(&self, a: &Conditions<'_>, b: &Conditions<'_>) -> bool {
         let left = self.comparisons_left.get().saturating_sub(COMPARISONS_PER_RULE + a.items() * b.items());
         self.comparisons_left.set(left);
@@ -293,6 +299,7 @@ impl End<'_> {
             || services.is_some()
     }
 
+    /// Whether both ends have the same selectors, and this end has all DNS names of the other.
     fn selects_like(&self, other: &End<'_>) -> bool {
         let EntityRule {
             nets: _,

@@ -1,4 +1,5 @@
-//! Finds the empty and null lists in a request that would count as omitted, and so could mean "all".
+//! Finds the empty and null lists in a request that would count as omitted, and so could mean "all". For example, `from: []` in an `allow`
+//! must not open the port for everybody.
 //!
 //! Go sends an empty list as null. [`super::check`] removes nulls, so this search must run before it.
 
@@ -6,7 +7,7 @@ use serde_json::Value;
 
 use super::{IfEmpty, Shape, join};
 
-/// The paths of such lists, by what their fields declare.
+/// The paths of such lists. The [`IfEmpty`] of each field says whether the request is refused, or only gets a warning.
 #[derive(Default)]
 pub(crate) struct EmptyLists {
     pub(crate) refused: Vec<String>,

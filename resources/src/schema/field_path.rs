@@ -1,4 +1,8 @@
-//! Paths to the fields of an object, in the format of Kubernetes (`FieldsV1`).
+//! Paths to the fields of an object, for server-side apply, which records the program that owns each field.
+//!
+//! A [`FieldPath`] names one field, such as `.spec.order`, or one item of a set, such as `.spec.nets[="10.0.0.0/8"]`. A [`FieldTree`]
+//! stores many paths in Kubernetes' format `FieldsV1`: `{"f:spec": {"f:order": {}}}`. The functions list, set and remove the values at such
+//! paths.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -40,7 +44,8 @@ enum Step {
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct FieldPath(Vec<Step>);
 
-/// The fields of an object that have a value of their own, with these values.
+/// The *leaves* of an object, with their values. A leaf is what one program can own: a scalar, an item of a set, or any other list as a
+/// whole.
 pub(crate) type Leaves = BTreeMap<FieldPath, Value>;
 
 /// Fields as a tree of names in JSON. A field without members is itself in the set.
@@ -169,7 +174,7 @@ pub(crate) fn set(object: &mut Value, leaves: &Leaves) {
     leaves.iter().for_each(|(path, value)| set_one(object, path, value, &mut known));
 }
 
-/// The items of each set as JSON. A network set is too long for a search in its list.
+/// The items that each set has already, as JSON. It avoids a linear search, which would be too slow for a large network set.
 type KnownItems<'a> = BTreeMap<&'a [Step], BTreeSet<String>>;
 
 fn set_one<'a>(object: &mut Value, path: &'a FieldPath, value: &Value, known: &mut KnownItems<'a>) {

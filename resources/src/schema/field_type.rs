@@ -1,4 +1,12 @@
-//! The types of fields in Rust, and the JSON values that they accept.
+//! Connects the Rust types of fields to the schema. [`FieldType`] says which JSON values a type accepts, and the macros `object!` and
+//! `string_enum!` declare a type together with its schema.
+//!
+//! A field in `object!` looks like this:
+//!
+//! ```text
+//! /// The port of the BGP daemon. 179 if omitted.
+//! "listenPort" => listen_port: Option<u16> as Shape::Integer(1, 65_535),
+//! ```
 
 use serde_json::{Map, Value};
 
@@ -99,9 +107,9 @@ numbers! {
 
 /// Declares structs for objects in JSON, with their schema.
 ///
-/// Each field has its name in JSON, and a description that `kubectl explain` prints. `as` restricts the values, and `if_empty` names
-/// the [`IfEmpty`] of a list. The names in a list after the struct are accepted with any value; the fields after the list have no
-/// schema of their own.
+/// Each field has its name in JSON, and a doc comment that `kubectl explain` prints. `as` restricts the values, and `if_empty` names the
+/// [`IfEmpty`] of a list. A struct can be followed by `and NAMES => { FIELDS }`: the JSON fields in the constant `NAMES` are accepted with
+/// any value, and `FIELDS` are further Rust fields without a schema.
 macro_rules! object {
     ($(
         $(#[doc = $about:literal])+

@@ -181,7 +181,8 @@ pub(crate) fn check(object: &mut Map<String, Value>, fields: Fields, spelling: S
     checker.findings
 }
 
-/// A template makes such a field of an empty variable. If it counted as omitted, its rule would be for all addresses.
+/// Whether this is a field `domains` without names, as a template produces from an empty variable. It is an error, because if it counted as
+/// omitted, its rule would match all addresses.
 fn lacks_names(name: &str, value: &Value) -> bool {
     name == "domains" && (value.is_null() || value.as_array().is_some_and(Vec::is_empty))
 }

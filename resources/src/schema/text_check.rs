@@ -1,4 +1,6 @@
 //! Checks JSON text against the fields of a kind, without building a [`Value`] of the whole object.
+//!
+//! This is the fast path for stored objects (`AnyResource::from_stored`). It only says yes or no, and the full check reports the errors.
 
 use std::fmt;
 

@@ -58,8 +58,8 @@ impl UnknownFields {
         self.0.iter().map(UnknownField::path).filter(|path| path.starts_with("spec.")).collect()
     }
 
-    /// The path of a field in a rule that is meant to have DNS names, such as `destination.domain`, `toFQDNs` or `to: {domains: …}`,
-    /// and that `stored` does not have.
+    /// Finds an unknown field in a rule that was probably meant to hold DNS names, such as `destination.domain`, `toFQDNs` or
+    /// `to: {domains: …}`, and returns its path. Fields that `stored` has already are ignored.
     pub fn misplaced_names(&self, stored: &UnknownFields) -> Option<String> {
         let is_misplaced = |field: &&UnknownField| {
             let members = field.value.as_object().into_iter().flat_map(|object| object.keys());

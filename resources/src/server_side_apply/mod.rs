@@ -49,7 +49,7 @@ pub struct Applied {
     pub managed: Vec<ManagedFields>,
 }
 
-/// The owned paths of each entry.
+/// Each entry of `managedFields`, with the paths that it owns.
 type Owners = Vec<(ManagedFields, BTreeSet<FieldPath>)>;
 
 /// Applies `wanted` to the current object. With `force`, the writer takes over fields of others.
@@ -73,13 +73,14 @@ pub fn apply(
         _ => Leaves::new(),
     };
 
+    // A field is taken if the apply gives it another value. Taking the field of another owner is a conflict.
     let differs = |path: &FieldPath| current_leaves.get(path) != wanted_leaves.get(path);
     let taken: BTreeSet<FieldPath> = match current {
         Some(_) => wanted_leaves.keys().filter(|path| differs(path)).cloned().collect(),
         None => BTreeSet::new(),
     };
     let is_own = |entry: &ManagedFields| entry.manager == writer.manager && entry.operation == "Apply";
-    // What kubectl has applied in its older way belongs to it.
+    // What kubectl has applied earlier without `--server-side` belongs to kubectl, and causes no conflict.
     let is_last_applied = |path: &FieldPath| {
         last_applied.get(path).is_some_and(|value| current_leaves.get(path) == Some(value))
     };
@@ -93,21 +94,26 @@ pub fn apply(
         return Err(conflicts.into_iter().collect());
     }
 
-    let mut before: BTreeSet<FieldPath> = last_applied.keys().cloned().collect();
+    // Note what the writer has owned so far, and take the changed fields away from the other owners.
+    let mut owned_before: BTreeSet<FieldPath> = last_applied.keys().cloned().collect();
     for (entry, owned) in &mut owners {
         if is_own(entry) {
-            before.extend(owned.iter().cloned());
+            owned_before.extend(owned.iter().cloned());
         } else {
             owned.retain(|path| !taken.contains(path) && !is_last_applied(path));
         }
     }
+
+    // Write the wanted fields. Remove those that the writer has left out, unless another program owns them too.
     set(&mut object, &wanted_leaves);
     let others: BTreeSet<&FieldPath> =
         owners.iter().filter(|(entry, _)| !is_own(entry)).flat_map(|(_, owned)| owned).collect();
-    let dropped = before.iter().filter(|path| !wanted_leaves.contains_key(*path) && !others.contains(path));
+    let dropped =
+        owned_before.iter().filter(|path| !wanted_leaves.contains_key(*path) && !others.contains(path));
     remove(&mut object, &dropped.collect::<Vec<_>>());
+
     let wanted_paths = wanted_leaves.into_keys().collect();
-    own(&mut owners, kind, writer, "Apply", wanted_paths);
+    assign(&mut owners, kind, writer, "Apply", wanted_paths);
     Ok(Applied { object, managed: managed(owners) })
 }
 
@@ -120,6 +126,7 @@ pub fn update(old: &AnyResource, new: &AnyResource, writer: Writer<'_>) -> Vec<M
         .filter(|(path, value)| old_leaves.get(path) != Some(value))
         .map(|(path, _)| path.clone())
         .collect();
+
     let mut owners = owners_of(old, &old_leaves);
     for (entry, owned) in &mut owners {
         owned.retain(|path| new_leaves.contains_key(path) && !changed.contains(path));
@@ -127,8 +134,9 @@ pub fn update(old: &AnyResource, new: &AnyResource, writer: Writer<'_>) -> Vec<M
             changed.extend(owned.iter().cloned());
         }
     }
+
     if !changed.is_empty() {
-        own(&mut owners, kind, writer, "Update", changed);
+        assign(&mut owners, kind, writer, "Update", changed);
     }
     managed(owners)
 }
@@ -145,7 +153,7 @@ fn owners_of(object: &AnyResource, leaves: &Leaves) -> Owners {
 }
 
 /// Sets the fields of a writer.
-fn own(owners: &mut Owners, kind: Kind, writer: Writer<'_>, operation: &str, paths: BTreeSet<FieldPath>) {
+fn assign(owners: &mut Owners, kind: Kind, writer: Writer<'_>, operation: &str, paths: BTreeSet<FieldPath>) {
     let is_own = |(entry, _): &&mut (ManagedFields, _)| {
         entry.manager == writer.manager && entry.operation == operation
     };

@@ -30,7 +30,8 @@ pub type NameRule = fn(&str) -> Result<(), String>;
 #[derive(Default)]
 pub(crate) struct Checker {
     errors: FieldErrors,
-    /// A derived policy extends the selector of its source, which can have the maximum length already.
+    /// Whether the object is a policy that is derived from a NatPolicy. Its selector is exempt from the limit for the length, because it
+    /// extends a selector that may have the maximum length already.
     is_derived: bool,
 }
 

@@ -100,7 +100,8 @@ fn check(checker: &mut Checker, path: &str, rule: &Rule) {
     }
 }
 
-/// After NAT, the kernel can compare the original destination only with networks and port numbers.
+/// Checks the destination of a rule with the annotation [`BEFORE_NAT`]. After NAT, the kernel can compare the original destination only
+/// with networks and port numbers.
 fn check_dialled(checker: &mut Checker, path: &str, destination: &EntityRule) {
     let supported = EntityRule {
         nets: destination.nets.clone(),

@@ -1,4 +1,5 @@
-//! Explains a syntax error by what its line contains. The parser names the rule of the grammar, which rarely is the cause.
+//! Turns a syntax error of the YAML parser into advice that a user can follow. The parser only names the rule of the grammar that failed,
+//! so this file looks for the real cause in the line. For example, `interfaceName: *` gets the advice to put the value in quotes.
 
 use serde_saphyr::granit_parser::{ErrorKind, ScanError};
 
@@ -40,6 +41,7 @@ fn foreign_text(line: &str) -> Option<String> {
     Some(advice.to_owned())
 }
 
+/// Explains an error by the value in its line, and falls back to the parser's own text.
 fn explain_value(error: &ScanError, line: &str) -> String {
     let (key, value) = split(line);
     let advice = match (value.chars().next(), error.kind()) {
@@ -79,7 +81,7 @@ fn explain_value(error: &ScanError, line: &str) -> String {
     with_key(key, advice.unwrap_or_else(|| error.info()))
 }
 
-/// What a mapping in the place of a key usually is.
+/// The error for a mapping or a list in the place of a key. The usual cause is a template whose `{{ … }}` was not filled in.
 pub(super) const TEMPLATE: &str = "a key must be a text, not a mapping or a list; fill in the template if this is {{ … }}, or put the value in quotes";
 
 /// The message about a value that begins with a tag or an anchor. `rest` is the line from there on.
@@ -112,6 +114,7 @@ pub(super) fn split(line: &str) -> (&str, &str) {
     (key.trim_matches('"'), starred.unwrap_or(value.trim_start()))
 }
 
+/// The advice to quote a value. It shows the quoted value if that is short and complete.
 fn use_quotes(value: &str) -> String {
     let value = value.split(" #").next().unwrap_or(value).trim_end();
     // The end of a value in a flow collection is not known.
