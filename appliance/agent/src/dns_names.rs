@@ -1,6 +1,7 @@
-//! Answers what this host knows about DNS names, for traces.
+//! Answers the questions of another member about DNS names, which that member needs for a trace.
 //!
-//! The addresses of a name stay on the host that has learned them, so `sever` and the records of traffic also ask that host for the names.
+//! A rule can name a DNS name in place of addresses. Each host learns the addresses of such a name for itself, and does not store them in
+//! the cluster. So only that host knows them, and `sever` and the records of traffic also get the names from it.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use tokio::time::timeout;
 /// How long the answer of a node may take.
 pub const TIME_LIMIT: Duration = Duration::from_secs(5);
 
-/// How long its lookup may take.
+/// Time limit for a DNS lookup.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Upper limit for the pairs of addresses in a question.
@@ -26,23 +27,23 @@ static LOOKUPS: Semaphore = Semaphore::const_new(8);
 
 /// The question. Only the node that it names answers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Request {
+pub struct NamesQuestion {
     pub node: String,
-    pub subject: Subject,
+    pub subject: NamesSubject,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Subject {
+pub enum NamesSubject {
     /// Which addresses do the resolvers of the host return for this name?
     Lookup(String),
-    /// By which names do its rules know these clients and servers?
+    /// By which names do the rules of the host know these addresses? Each pair is a client and a server.
     Pairs(Vec<(IpAddr, IpAddr)>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Reply {
+pub enum NamesReply {
     Addresses(Vec<IpAddr>),
     /// In the order of the pairs.
     Names(Vec<AddressNames>),
@@ -50,11 +51,11 @@ pub enum Reply {
     Problem(String),
 }
 
-impl Subject {
-    pub async fn answer(self, names: &Names) -> Reply {
+impl NamesSubject {
+    pub async fn answer(self, names: &Names) -> NamesReply {
         let name = match self {
-            Subject::Pairs(pairs) => {
-                return Reply::Names(
+            NamesSubject::Pairs(pairs) => {
+                return NamesReply::Names(
                     pairs
                         .into_iter()
                         .take(PAIRS_MAX)
@@ -62,20 +63,22 @@ impl Subject {
                         .collect(),
                 );
             }
-            Subject::Lookup(name) => name,
+            NamesSubject::Lookup(name) => name,
         };
-        // The rules of the host have the addresses of its last lookup.
+
+        // For a name in a rule, the answer has the addresses that the rule uses, which are those of the last lookup.
         if let Some(addresses) = names.followed().remove(&name).filter(|addresses| !addresses.is_empty()) {
-            return Reply::Addresses(addresses.into_iter().collect());
+            return NamesReply::Addresses(addresses.into_iter().collect());
         }
+
         let lookup = async {
             let _permit = LOOKUPS.acquire().await;
             addresses_of(&name, names).await
         };
         match timeout(LOOKUP_TIMEOUT, lookup).await {
-            Ok(Ok(addresses)) => Reply::Addresses(addresses.into_iter().collect()),
-            Ok(Err(why)) => Reply::Problem(why),
-            Err(_) => Reply::Problem("its DNS servers do not respond".to_owned()),
+            Ok(Ok(addresses)) => NamesReply::Addresses(addresses.into_iter().collect()),
+            Ok(Err(why)) => NamesReply::Problem(why),
+            Err(_) => NamesReply::Problem("its DNS servers do not respond".to_owned()),
         }
     }
 }

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use appliance_resources::packet::live_trace::{Command, DURATION_MAX, FLOWS_MAX, Recording, Reply};
+use appliance_resources::packet::live_trace::{TraceCommand, DURATION_MAX, FLOWS_MAX, Recording, Reply};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tracing::{info, warn};
@@ -45,13 +45,13 @@ impl LiveTrace {
     pub(super) fn on_command(
         &mut self,
         id: u64,
-        command: Command,
+        command: TraceCommand,
         reply: &mpsc::Sender<Reply>,
         table: Option<&str>,
     ) -> Option<Event> {
         let mut event = None;
         let result = match (command, &mut self.running) {
-            (Command::Start { flows, duration }, None) => {
+            (TraceCommand::Start { flows, duration }, None) => {
                 match Running::new(id, flows.len(), duration, table) {
                     Ok(running) => {
                         self.running = Some(Running { starting: Some(reply.clone()), ..running });
@@ -63,12 +63,12 @@ impl LiveTrace {
             (command, Some(running)) if running.id == id => {
                 running.last_read = Instant::now();
                 let recording = running.recorder.recording().clone();
-                if command == Command::Stop {
+                if command == TraceCommand::Stop {
                     (self.running, event) = (None, Some(Event::LiveTrace(None)));
                 }
                 Ok(recording)
             }
-            (Command::Start { .. }, Some(_)) => Err("another live trace is running".to_owned()),
+            (TraceCommand::Start { .. }, Some(_)) => Err("another live trace is running".to_owned()),
             _ => Err("the trace has ended early".to_owned()),
         };
         // An error means that the caller does not wait any more.

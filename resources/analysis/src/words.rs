@@ -50,7 +50,7 @@ pub enum Author {
 
 /// What has decided about a packet.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Cause<'a> {
+pub struct VerdictCause<'a> {
     /// Whether the packet has passed.
     pub is_allowed: bool,
     /// The tier of the policy, or the one that has ended.
@@ -68,7 +68,7 @@ pub struct Cause<'a> {
 }
 
 impl Author {
-    /// Goes by the name, so it also works for a policy that is local, on trial or deleted.
+    /// The author of a policy. Only its name is read, so this also works for a policy that is local, on trial or deleted.
     pub fn of(policy: &Reference) -> Author {
         match policy.name.as_str() {
             _ if policy.kind != Kind::GlobalNetworkPolicy.name() => Author::Yaml,
@@ -115,7 +115,7 @@ pub fn stored_key(connections: &NamedConnections) -> Option<ResourceKey> {
     }
 }
 
-/// The problem with the words for its rule, in place of any that a host has sent. `stored` is the object with its [`stored_key`].
+/// A copy of the problem with our words for its rule, which replace any that a host has sent. `stored` is the object with its [`stored_key`].
 pub fn with_rule(problem: &DropProblem, stored: Option<&AnyResource>) -> DropProblem {
     let in_sentence = match stored.and_then(title) {
         Some(title) => format!("`{title}`"),
@@ -127,12 +127,12 @@ pub fn with_rule(problem: &DropProblem, stored: Option<&AnyResource>) -> DropPro
     DropProblem { title: Some(in_sentence), past_docker_command, ..problem.clone() }
 }
 
-impl Cause<'_> {
+impl VerdictCause<'_> {
     /// A rule, or a phrase such as "no rule allows it".
     pub fn text(&self) -> String {
         let Some(policy) = self.policy else { return self.without_policy() };
         if policy.kind == Kind::GlobalNetworkSet.name() {
-            return Cause { policy: None, check: Some(&Check::Blocked), ..*self }.text();
+            return VerdictCause { policy: None, check: Some(&Check::Blocked), ..*self }.text();
         }
 
         let mut text = match (Author::of(policy), self.command) {
@@ -140,9 +140,11 @@ impl Cause<'_> {
             (Author::Command, None) => "a rule that is on trial, or has been removed".to_owned(),
             _ => rule(policy, self.command),
         };
+
         if let (Author::Yaml, None, Some(number)) = (Author::of(policy), self.command, self.rule) {
             text += &format!(", rule {number}");
         }
+
         match self.check {
             Some(Check::Limit) => format!("over the limit of {text}"),
             Some(check) => format!("{text} ({check})"),
@@ -207,8 +209,10 @@ mod tests {
 
     #[test]
     fn only_a_tier_of_the_user_is_named() {
-        let end_of =
-            |tier| Cause { tier: Some(tier), check: Some(&Check::EndOfTier), ..Cause::default() }.text();
+        let end_of = |tier| {
+            VerdictCause { tier: Some(tier), check: Some(&Check::EndOfTier), ..VerdictCause::default() }
+                .text()
+        };
 
         assert_eq!(end_of("default"), "no rule allows it");
         assert_eq!(end_of("security"), "no rule of the tier security allows it");

@@ -1,4 +1,5 @@
-//! A trace of real packets: what a host is asked, and what it has recorded.
+//! The messages of a *live trace*, in which the kernel records the rules that real packets meet. A host receives a [`TraceCommand`], and
+//! replies with a [`Recording`].
 //!
 //! `V` is the type of a verdict, and `A` that of an action. A client reads both as text, because a newer node can have more values.
 
@@ -11,20 +12,20 @@ use crate::packet::check::Check;
 pub use crate::packet::origin::Reference as Object;
 use crate::packet::origin::{Change, Origin};
 use crate::packet::stage::Stage;
-use crate::packet::{IcmpMessage, Message};
+use crate::packet::{IcmpMessage, TransportMessage};
 use crate::rule::verdict::Verdict;
 use crate::{Action, Kind, ResourceKey};
 
 /// The longest trace.
 pub const DURATION_MAX: Duration = Duration::from_secs(10 * 60);
 
-/// Pairs of addresses in one trace. Each is a rule that all packets of the host meet.
+/// Upper limit for the flows in one trace. Each flow is a kernel rule that all packets of the host meet.
 pub const FLOWS_MAX: usize = 64;
 
 /// What a host does with a trace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Command {
+pub enum TraceCommand {
     /// Begin it.
     Start {
         /// The packets to trace.
@@ -32,7 +33,7 @@ pub enum Command {
         /// After this time, the kernel traces no more packets.
         duration: Duration,
     },
-    /// Continue it.
+    /// Return the packets so far, and continue.
     Read,
     /// End it.
     Stop,
@@ -56,11 +57,11 @@ pub struct Flow {
 }
 
 impl Flow {
-    /// The server, as `to` of a question.
+    /// The server in the form in which a request for a trace names it, such as `10.0.0.5:443/tcp`.
     pub fn server(&self) -> String {
         let icmp = self.icmp_type.map(|r#type| IcmpMessage { r#type, code: 0 });
         let message =
-            Message { protocol: self.protocol, source_port: 0, port: self.destination.port(), icmp };
+            TransportMessage { protocol: self.protocol, source_port: 0, port: self.destination.port(), icmp };
         message.server(self.destination.ip())
     }
 }
@@ -70,7 +71,7 @@ impl Flow {
 #[serde(rename_all = "camelCase", default)]
 pub struct Recording<V: Default = Verdict, A: Default = Action> {
     /// The packets of new connections. Equal ones are listed once.
-    pub packets: Vec<Packet<V, A>>,
+    pub packets: Vec<TracedPacket<V, A>>,
     /// The number of packets that are not listed because their connection was established.
     pub established: u64,
     /// Whether traced packets are missing because a buffer was full.
@@ -80,12 +81,12 @@ pub struct Recording<V: Default = Verdict, A: Default = Action> {
 /// The way of a packet through one host.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Packet<V = Verdict, A: Default = Action> {
+pub struct TracedPacket<V = Verdict, A: Default = Action> {
     /// How many packets took this way.
     pub count: u64,
     /// The address of the client.
     pub from: String,
-    /// The server, as `to` of a question.
+    /// The server, in the form of [`Flow::server`].
     pub to: String,
     /// The new destination, if the host has translated it.
     #[serde(skip_serializing_if = "Option::is_none")]

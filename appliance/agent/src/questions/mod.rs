@@ -1,4 +1,7 @@
-//! Questions that a member asks every node, and their answers.
+//! Questions about a host that only its own node can answer, such as what listens on it.
+//!
+//! A member that needs the answer for a request sends a [`Question`] to all nodes with [`ask_nodes`]. On each node, [`run`] passes the
+//! question to the module that answers it. Most questions name the nodes that are meant, and the others stay silent.
 
 pub mod ask_nodes;
 pub mod host_facts;
@@ -7,18 +10,20 @@ pub mod trace_session;
 
 use appliance_analysis::diagnosis::Inquiry;
 use appliance_consensus::transport::{Delivery, NodeQuestion};
-use appliance_resources::packet::live_trace::Command;
+use appliance_resources::packet::live_trace::TraceCommand;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
+use self::port_rules::PortRulesQuestion;
 use crate::connections::local::LocalConnections;
 use crate::connections::messages::{Purpose, Search};
+use crate::dns_names::NamesQuestion;
 use crate::enforce::guard_files::GuardFiles;
-use crate::enforce::last_rules;
+use crate::enforce::last_rules::LastRulesQuestion;
 use crate::live_trace::local::{LocalTracer, TraceRequest};
-use crate::traffic::{self, Traffic};
+use crate::services::{ServicesQuestion, ServicesReply};
+use crate::traffic::{Traffic, TrafficQuestion};
 use crate::trials::in_force;
-use crate::{dns_names, services};
 
 /// A question to every node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -33,15 +38,15 @@ pub enum Question {
     /// Does the node enforce the trial that this revision created? If not, the answer is the reason.
     Trial(u64),
     /// What listens on the host?
-    Services(services::Request),
+    Services(ServicesQuestion),
     /// What has the host recorded?
-    Traffic(traffic::Request),
+    Traffic(TrafficQuestion),
     /// What does the host know about DNS names?
-    Names(dns_names::Request),
+    Names(NamesQuestion),
     /// How do the rules that the host keeps differ from its store?
-    LastRules(last_rules::Request),
+    LastRules(LastRulesQuestion),
     /// Which DNAT rules of other programs does the host have for a port?
-    PortRules(port_rules::Request),
+    PortRules(PortRulesQuestion),
     /// What listens on some ports, and what has stopped some clients?
     HostFacts(Inquiry),
 }
@@ -52,10 +57,11 @@ impl Question {
         serde_json::to_vec(self).unwrap_or_default()
     }
 
+    /// Whether the question may be sent again. One with an effect must arrive at most once.
     fn delivery(&self) -> Delivery {
         let has_effect = match self {
             Question::Connections(search) => matches!(search.purpose, Purpose::Sever),
-            Question::LiveTrace(request) => request.command != Command::Read,
+            Question::LiveTrace(request) => request.command != TraceCommand::Read,
             Question::Ping
             | Question::Trial(_)
             | Question::Services(_)
@@ -74,7 +80,7 @@ impl Question {
 pub async fn run(
     mut questions: mpsc::Receiver<NodeQuestion>,
     connections: LocalConnections,
-    policy: LocalTracer,
+    tracer: LocalTracer,
     traffic: Traffic,
     files: GuardFiles,
 ) {
@@ -83,13 +89,13 @@ pub async fn run(
         match serde_json::from_slice(&content) {
             Ok(Question::Ping) => answer(Vec::new()),
             Ok(Question::Connections(search)) => connections.answer(search, answer),
-            Ok(Question::LiveTrace(request)) => policy.answer(request, answer),
+            Ok(Question::LiveTrace(request)) => tracer.answer(request, answer),
             Ok(Question::Trial(created)) => {
                 let why = in_force::why_not_tried(&report.borrow(), created);
                 answer(serde_json::to_vec(&why).unwrap_or_default());
             }
             Ok(Question::Services(request)) if request.nodes.contains(&connections.node_name) => {
-                let reply = services::Reply::new(connections.clone(), traffic.drop_problems.clone(), request);
+                let reply = ServicesReply::new(connections.clone(), traffic.drop_problems.clone(), request);
                 tokio::spawn(async move {
                     reply.await.map(|reply| answer(serde_json::to_vec(&reply).unwrap_or_default()))
                 });

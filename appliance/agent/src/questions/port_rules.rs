@@ -1,4 +1,5 @@
-//! The DNAT rules of this host for one port. A trace asks for them if the cluster stores only their outline.
+//! Answers the question which DNAT rules of other programs this host has for one port. Of a large NAT table, such as that of kube-proxy,
+//! the cluster stores only an outline. A trace then asks the host for the rules that it needs.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +17,7 @@ static RUNNING: Semaphore = Semaphore::const_new(2);
 
 /// The question. Only the nodes that it names answer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Request {
+pub struct PortRulesQuestion {
     pub nodes: BTreeSet<String>,
     pub port: u16,
 }

@@ -1,12 +1,13 @@
-//! The ports or the protocol of a row.
+//! The ports or the protocol of a row, such as `22/tcp`, `ping` or "all other ports".
 //!
-//! A search needs sets of them, so each pair of a protocol and a port or ICMP type also has a *port number*.
+//! The search needs sets of these. So each pair of a protocol and a port or ICMP type also has a *port number*, `protocol << 16 | port`. Ping
+//! has the same number in both IP versions, so that it gets one row.
 
 use std::fmt;
 
 use appliance_resources::address::{Family, Range, Ranges};
 use appliance_resources::packet::{
-    ECHO_REQUEST, ECHO_REQUEST_V6, ICMP, ICMP_V6, IcmpMessage, Message, WITH_PORTS,
+    ECHO_REQUEST, ECHO_REQUEST_V6, ICMP, ICMP_V6, IcmpMessage, TransportMessage, WITH_PORTS,
 };
 use appliance_resources::services::{port_text, protocol_text};
 use serde::{Deserialize, Serialize};
@@ -131,7 +132,7 @@ impl fmt::Display for Ports {
     }
 }
 
-/// `port` is the type of an ICMP message, and 0 for a protocol without ports.
+/// The port number of a protocol and a port. `port` is the type of an ICMP message, and 0 for a protocol without ports.
 pub(super) fn port_number(protocol: u8, port: u16) -> u128 {
     if (protocol, port) == (ICMP_V6, ECHO_REQUEST_V6.into()) {
         PING
@@ -160,7 +161,7 @@ pub(super) fn icmp_responses() -> Ranges {
     Ranges::of(types.into_iter().flatten()).without(&all_port_numbers())
 }
 
-/// Whether a set has the protocols that no rule names.
+/// Whether a set has more than half of all protocols. That identifies the set of the ports and protocols that no rule names.
 pub(super) fn has_most_protocols(numbers: &Ranges) -> bool {
     numbers.iter().filter(|(first, _)| split(*first).1 == 0).count() > usize::from(u8::MAX / 2)
 }
@@ -188,17 +189,22 @@ pub(super) fn port_numbers(family: Family, protocols: Option<&[Range]>, ports: O
 }
 
 /// The message with a port number. `source_port` is the code of an ICMP message. `None` if the IP version has no such message.
-pub(super) fn message(number: u128, source_port: u16, family: Family) -> Option<Message> {
+pub(super) fn message(number: u128, source_port: u16, family: Family) -> Option<TransportMessage> {
     let (protocol, port) = split(if number == PING { family.select(PING, PING_V6) } else { number });
     if !matches!(protocol, ICMP | ICMP_V6) {
-        return Some(Message { protocol, source_port, port, icmp: None });
+        return Some(TransportMessage { protocol, source_port, port, icmp: None });
     }
 
     let icmp = Some(IcmpMessage { r#type: port as u8, code: source_port as u8 });
-    (protocol == family.select(ICMP, ICMP_V6)).then_some(Message { protocol, source_port: 0, port: 0, icmp })
+    (protocol == family.select(ICMP, ICMP_V6)).then_some(TransportMessage {
+        protocol,
+        source_port: 0,
+        port: 0,
+        icmp,
+    })
 }
 
-/// The protocol and the port.
+/// The protocol and the port of a port number.
 pub(super) fn split(number: u128) -> (u8, u16) {
     ((number >> 16) as u8, number as u16)
 }

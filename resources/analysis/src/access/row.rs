@@ -1,4 +1,7 @@
-//! A row of a table or of a change: a service, who reaches it, and why.
+//! The rows of the table of access and of the plan, as the API sends them, with their words for people.
+//!
+//! A row has a [`Target`], such as incoming connections to `5432/tcp`, and an [`Access`], which says who reaches that target. The access is
+//! divided into [`Share`]s, one for each decision: for example, `role=web` is allowed by a rule, and all others are denied.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -8,7 +11,7 @@ use appliance_resources::packet::stage::InterfaceSide;
 use appliance_resources::packet::{Packet, Path};
 use serde::{Deserialize, Serialize};
 
-use super::decision::{Cause, Decision, Outcome};
+use super::decision::{AccessDecision, AccessOutcome, Cause};
 use super::peers::{Addresses, Peers, has_interface, interfaces_text, items_max};
 use super::ports::Ports;
 use crate::words::Author;
@@ -106,12 +109,12 @@ pub struct Access {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Share {
     /// The decision.
-    pub decision: Decision,
+    pub decision: AccessDecision,
     /// The clients, or the servers of outgoing connections.
     pub peers: Peers,
 }
 
-/// The clients that get around a closed published port.
+/// The clients that get around a closed published port, by routing the address of its target through the host.
 pub struct Detour(Peers);
 
 /// Why rows can be missing or wrong.
@@ -314,16 +317,18 @@ impl fmt::Display for Access {
             parts.clear();
         }
 
-        let rejected = self.shares.iter().filter(|share| share.decision.outcome == Outcome::Rejected);
+        let rejected = self.shares.iter().filter(|share| share.decision.outcome == AccessOutcome::Rejected);
         for (position, (peers, remark)) in parts.into_iter().enumerate() {
             formatter.write_str(if position == 0 { "" } else { "; " })?;
             peers.fmt(formatter)?;
             formatter.write_str(&remark)?;
         }
+
         if let Some(detour) = detour {
             formatter.write_str(if self.admitted.is_nobody() { "" } else { "; " })?;
             detour.fmt(formatter)?;
         }
+
         for share in rejected {
             formatter.write_str(" (rejects ")?;
             share.peers.fmt(formatter)?;
@@ -342,7 +347,7 @@ impl fmt::Display for Detour {
 }
 
 /// The limit, the translation and the lack of replies in parentheses, or an empty text.
-fn remark(decision: &Decision) -> String {
+fn remark(decision: &AccessDecision) -> String {
     let limit = decision.limit.iter().map(|limit| format!("limit {limit}"));
     let mut words = Vec::from_iter(limit.chain(decision.translation.iter().map(ToString::to_string)));
     if decision.denied_targets > 0 {

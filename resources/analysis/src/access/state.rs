@@ -1,4 +1,7 @@
-//! One host in one state of the policy: where it sends a packet, and what it decides.
+//! One host under one version of the policy, such as that before or after a change.
+//!
+//! The search asks a [`State`] two things about each packet. [`State::receive`] applies the host's DNAT and routes, which gives the packet
+//! its path. [`State::decision`] evaluates it, and puts the result into the form that a row shows.
 
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -9,12 +12,12 @@ use appliance_resources::is_link_local_v6;
 use appliance_resources::kinds::policy_spec::DEFAULT_TIER;
 use appliance_resources::network::{self, HostNetwork, OWN_NAT_TABLE};
 use appliance_resources::packet::stage::InterfaceSide;
-use appliance_resources::packet::{Message, Packet, Path, UNPOLICED};
+use appliance_resources::packet::{Packet, Path, TransportMessage, UNPOLICED};
 use appliance_resources::protection::COMMENT;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{Action, Kind, ResourceKey, nat};
 
-use super::decision::{Cause, DecidingRule, Decision, Outcome, Translation};
+use super::decision::{AccessDecision, AccessOutcome, Cause, DecidingRule, Translation};
 use super::nat_index::NatIndex;
 use crate::evaluator::{Evaluator, Explanation, OwnTranslation, Reason, RuleResult};
 use crate::tracer::PreparedPolicy;
@@ -73,11 +76,11 @@ impl<'a> State<'a> {
     pub(super) fn receive(
         &self,
         interface: &str,
-        message: Message,
+        message: TransportMessage,
         client: IpAddr,
         server: IpAddr,
     ) -> Vec<Packet> {
-        // The description lacks link-local addresses.
+        // The description of the network lacks link-local addresses, so such a server counts as the host itself.
         if is_link_local_v6(&server) {
             let path = Path::between(Some(interface), None);
             return vec![message.first_packet(path, client, (server, message.port).into())];
@@ -108,7 +111,7 @@ impl<'a> State<'a> {
     fn dnat(
         &self,
         interface: &str,
-        message: Message,
+        message: TransportMessage,
         client: IpAddr,
         server: IpAddr,
     ) -> network::Translation<'_> {
@@ -119,11 +122,12 @@ impl<'a> State<'a> {
         self.network.arrival(interface, message, client, server).translate(rules)
     }
 
+    /// The packets after routing, with or without a `target` of DNAT.
     fn route_to(
         &self,
         target: Option<&NatTarget>,
         interface: &str,
-        message: Message,
+        message: TransportMessage,
         client: IpAddr,
         server: IpAddr,
     ) -> Vec<Packet> {
@@ -140,7 +144,8 @@ impl<'a> State<'a> {
     fn choices(&self, packet: &Packet) -> Vec<Packet> {
         let Some(interface) = packet.path.interface(InterfaceSide::Arriving) else { return Vec::new() };
         let Packet { protocol, source, destination, icmp, .. } = *packet;
-        let message = Message { protocol, source_port: source.port(), port: destination.port(), icmp };
+        let message =
+            TransportMessage { protocol, source_port: source.port(), port: destination.port(), icmp };
 
         let nat = self.dnat(interface, message, source.ip(), destination.ip());
         if !nat.has_choice() {
@@ -157,12 +162,13 @@ impl<'a> State<'a> {
             .collect()
     }
 
-    /// What happens to the connection that begins with this packet. `is_one_of_many` gets the rule that decides.
+    /// What happens to the connection that begins with this packet. `is_one_of_many` says whether the deciding rule is among the many similar
+    /// ones that the search counts as one, so that the decision must not name it.
     pub(super) fn decision(
         &self,
         packet: &Packet,
         is_one_of_many: impl Fn(&ResourceKey, usize) -> bool,
-    ) -> Decision {
+    ) -> AccessDecision {
         let explanation = self.evaluator.explain_delivery(packet);
         let choices = if explanation.is_tracked { self.choices(packet) } else { Vec::new() };
 
@@ -176,29 +182,31 @@ impl<'a> State<'a> {
         let has_route = self.has_route(packet);
 
         let outcome = match explanation.verdict {
-            Verdict::Allow if has_route => Outcome::Allowed,
+            Verdict::Allow if has_route => AccessOutcome::Allowed,
             _ if rule.is_some_and(|rule| rule.action == Action::Deny && rule.options.rejects) => {
-                Outcome::Rejected
+                AccessOutcome::Rejected
             }
-            _ => Outcome::Denied,
+            _ => AccessOutcome::Denied,
         };
+
         let cause = match (explanation.reason, explanation.published_by.or(explanation.last_match)) {
             _ if explanation.verdict == Verdict::Allow && !has_route => Cause::NoRoute,
             (Reason::Rule, Some((policy, rule))) if is_one_of_many(policy, rule.index) => Cause::ManyRules,
             (Reason::Rule, Some((policy, rule))) => Cause::Rule(self.deciding_rule(policy, rule)),
             _ => self.cause_without_rule(&explanation, packet),
         };
-        let limit = if outcome == Outcome::Allowed { explanation.limit } else { None };
-        let is_one_way = outcome == Outcome::Allowed && explanation.denies_only_reply;
-        let has_detour = outcome != Outcome::Allowed && self.has_detour(packet);
+
+        let limit = if outcome == AccessOutcome::Allowed { explanation.limit } else { None };
+        let is_one_way = outcome == AccessOutcome::Allowed && explanation.denies_only_reply;
+        let has_detour = outcome != AccessOutcome::Allowed && self.has_detour(packet);
 
         let fails = |choice: &&Packet| {
             self.evaluator.explain_delivery(choice).verdict == Verdict::Deny || !self.has_route(choice)
         };
         let denied_targets =
-            if outcome == Outcome::Allowed { choices.iter().filter(fails).count() } else { 0 };
+            if outcome == AccessOutcome::Allowed { choices.iter().filter(fails).count() } else { 0 };
 
-        Decision {
+        AccessDecision {
             outcome,
             denied_targets,
             limit: limit.map(|limit| limit.to_string()),
@@ -251,6 +259,7 @@ impl<'a> State<'a> {
             || (is_exposed && passes(direct))
     }
 
+    /// What NAT does with a packet, in the form of the API.
     fn translation(&self, packet: &Packet) -> Option<Translation> {
         let own = self.evaluator.own_translation(packet);
         let Some(to) = packet.translated_to else {
@@ -266,6 +275,7 @@ impl<'a> State<'a> {
             packet.protocol,
             packet.destination,
         );
+
         let translation = Translation {
             address: (!self.network.is_own(to.ip())).then_some(to.ip()),
             port: (to.port() != port).then_some(to.port()),

@@ -1,4 +1,8 @@
-//! Adds the obstacles of a connection to the answer of a trace.
+//! Adds the obstacles of a connection, such as a ban of fail2ban or a missing listener, to the answer of a trace.
+//!
+//! An answer has *notes*, which scripts get and whose text is released, and *remarks*, which are for people. The obstacles that hosts report
+//! by themselves are both. Those for which the hosts must be asked are only remarks. A *way* has the first packet of the connection at each
+//! host that it passes, and a connection can have several ways.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +14,7 @@ use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::text::printable;
 
 use super::needs::{UnmetNeeds, translates};
-use super::obstacle::{Cause, Diagnosis, Obstacle};
+use super::obstacle::{Diagnosis, Obstacle, ObstacleCause};
 use super::sockets::{has_sockets, server_of};
 use crate::evaluator::{Reason, Steps};
 use crate::tracer::{Answer, NoteKind, PacketAt, Question, Remark};
@@ -24,7 +28,7 @@ impl<'a> Diagnosis<'a> {
         }
     }
 
-    /// Adds the rest, for which the hosts have answered an inquiry. These are only remarks, so the notes for scripts stay the same.
+    /// Adds the obstacles for which the hosts have answered an inquiry. These are only remarks, so the notes for scripts stay the same.
     pub fn add_inquired(&self, question: &Question, ways: &'a [Vec<PacketAt>], answer: &mut Answer) {
         // The packet can end elsewhere if a NAT rule is not known.
         let ways = if answer.is_uncertain { &[] } else { ways };
@@ -62,7 +66,7 @@ impl<'a> Diagnosis<'a> {
     /// The remarks for a live trace, which sees the filters by itself, but not the socket.
     pub fn of_sockets(&self, ways: &'a [Vec<PacketAt>]) -> Vec<Remark> {
         let mut answer = Answer::default();
-        self.add_obstacles(ways, &mut answer, |cause| matches!(cause, Cause::Unserved(_)));
+        self.add_obstacles(ways, &mut answer, |cause| matches!(cause, ObstacleCause::Unserved(_)));
         answer.remarks
     }
 
@@ -70,7 +74,7 @@ impl<'a> Diagnosis<'a> {
         &self,
         ways: &'a [Vec<PacketAt>],
         answer: &mut Answer,
-        is_wanted: fn(&Cause<'_>) -> bool,
+        is_wanted: fn(&ObstacleCause<'_>) -> bool,
     ) {
         let by_way = Vec::from_iter(ways.iter().map(|way| self.obstacles(way)));
         let has = |obstacles: &[Obstacle<'_>], at_socket| {
@@ -95,6 +99,7 @@ impl<'a> Diagnosis<'a> {
         }
     }
 
+    /// The notes for one obstacle. `ends_all_ways` says whether each other way has such an obstacle too.
     fn notes_of(&self, obstacle: &Obstacle<'_>, ends_all_ways: bool) -> Vec<(NoteKind, Message)> {
         let Obstacle { at: PacketAt { host, packet }, cause } = obstacle;
 
@@ -111,7 +116,7 @@ impl<'a> Diagnosis<'a> {
         let kind = if is_in_pipe(cause) { NoteKind::ForeignDrop } else { NoteKind::Obstacle };
         let mut notes = vec![(kind, format!("{host} allows the connection{way}, but {cause}").into())];
 
-        if matches!(cause, Cause::SameRule { .. }) {
+        if matches!(cause, ObstacleCause::SameRule { .. }) {
             let note = format!(
                 "{host} has seen this for the recent connections of the rule; check this one with --live"
             );
@@ -156,7 +161,8 @@ impl<'a> Diagnosis<'a> {
         on_the_way.map(|gap| printable(&format!("on {host}, {}", gap.message))).collect()
     }
 
-    /// With br_netfilter, a bridge forwards a translated packet by itself, and never back to the port at which it has arrived.
+    /// Warns a client that NAT sends back to itself. With br_netfilter, a bridge forwards a translated packet by itself, and never back to
+    /// the port at which it has arrived.
     fn hairpin(&self, PacketAt { host, packet }: &PacketAt) -> Option<String> {
         let client = packet.source.ip();
         let bridge = packet.path.interface(InterfaceSide::Arriving)?;
@@ -169,7 +175,7 @@ impl<'a> Diagnosis<'a> {
         })
     }
 
-    /// Says so if nobody has looked for the program at the end of a way.
+    /// Adds a remark if it is not known whether a program listens at the end of a way.
     fn add_unknown_ends(&self, ways: &[Vec<PacketAt>], answer: &mut Answer) {
         let ends = ways.iter().filter_map(|way| way.last()).filter(|at| has_sockets(at.packet.protocol));
 
@@ -191,6 +197,7 @@ impl<'a> Diagnosis<'a> {
                 format!("{host} has not told whether a program listens on this port"),
             );
         }
+
         for scope in answer
             .remarks
             .iter_mut()
@@ -203,12 +210,12 @@ impl<'a> Diagnosis<'a> {
 }
 
 /// Whether the released text in a pipe has a note for this cause.
-fn is_in_pipe(cause: &Cause<'_>) -> bool {
-    matches!(cause, Cause::ChainPolicy(_) | Cause::SameRule { .. })
+fn is_in_pipe(cause: &ObstacleCause<'_>) -> bool {
+    matches!(cause, ObstacleCause::ChainPolicy(_) | ObstacleCause::SameRule { .. })
 }
 
 fn is_at_socket(obstacle: &Obstacle<'_>) -> bool {
-    matches!(obstacle.cause, Cause::Unserved(_))
+    matches!(obstacle.cause, ObstacleCause::Unserved(_))
 }
 
 fn remark(answer: &mut Answer, kind: NoteKind, text: String) {

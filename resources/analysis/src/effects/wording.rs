@@ -16,13 +16,13 @@ use appliance_resources::{AnyResource, Kind, Message, ResourceKey, Rule, Selecto
 
 use super::connections::Connections;
 use super::defaults::{always_open, stays_open, uncovered_guests};
-use super::finding::{Cause, Finding, Findings, Obstacle};
+use super::finding::{ChangeCause, Finding, Findings, Obstacle};
 use super::ssh_forwards::SshForward;
 use super::statement::{Origin, Statement};
 use crate::tracer::PreparedPolicy;
 use crate::words::Author;
 
-/// The warnings with one reason. One more line says that there are others.
+/// Upper limit for the warnings with one reason. One more line says that there are others.
 const WARNINGS_OF_REASON_MAX: usize = 5;
 
 /// What the texts need besides the findings.
@@ -86,6 +86,7 @@ impl Wording<'_> {
         warnings
     }
 
+    /// The text for one finding. `None` if it is not worth a warning, or gets one elsewhere.
     fn message(&self, finding: &Finding, connections: &Connections) -> Option<Message> {
         let these = connections.text(&|address| self.host_with(address));
         let about = |policy: &ResourceKey, effect: &str| {
@@ -162,7 +163,8 @@ impl Wording<'_> {
         }
     }
 
-    /// The end of a warning about a rule that wins. Whoever has listed exceptions wants to keep that rule for all others.
+    /// The end of a warning about a rule that wins: how to remove it, or to add an exception. If it already has exceptions, its author wants
+    /// to keep it, so its removal is not offered.
     fn ways_past(&self, winner: &ResourceKey, removal: &str, exception: Option<String>) -> Message {
         let (removal, introduction) = match self.rule(winner) {
             Some(rule) if rule.has_exception() => (Message::default(), "; to add an exception: "),
@@ -193,7 +195,7 @@ impl Wording<'_> {
             .then(self.removal(policy, "; to remove the wider rule"))
     }
 
-    /// A rule for everybody is not meant for the addresses that a `deny` of all ports shuts out.
+    /// Whether this is a `deny` of all ports for some addresses, and the new rules are for everybody. Their author does not mean these addresses.
     fn is_expected_to_win(&self, policy: &ResourceKey) -> bool {
         let is_for_any_address =
             |stated: &ResourceKey| self.rule(stated).is_none_or(|rule| rule.is_for_any_address());
@@ -202,26 +204,28 @@ impl Wording<'_> {
             && self.statement.rules.keys().filter(|stated| *stated != policy).all(is_for_any_address)
     }
 
-    fn cause(&self, cause: &Cause, verdict: Verdict) -> Message {
+    fn cause(&self, cause: &ChangeCause, verdict: Verdict) -> Message {
         let explained = |policy, effect: &str| self.quoted(policy).then(effect).then(self.because(policy));
 
         match cause {
-            Cause::RuleEnds(policy) if self.after.objects().get(policy).is_none() => {
+            ChangeCause::RuleEnds(policy) if self.after.objects().get(policy).is_none() => {
                 self.quoted(policy).then(" is deleted")
             }
-            Cause::RuleEnds(policy) => explained(policy, " no longer applies"),
-            Cause::RuleBegins(policy) => explained(policy, " applies now"),
-            Cause::OtherRule(policy) => explained(policy, " decides differently now"),
-            Cause::EndOfTier(_) if !self.has_yaml() => match verdict {
+            ChangeCause::RuleEnds(policy) => explained(policy, " no longer applies"),
+            ChangeCause::RuleBegins(policy) => explained(policy, " applies now"),
+            ChangeCause::OtherRule(policy) => explained(policy, " decides differently now"),
+            ChangeCause::EndOfTier(_) if !self.has_yaml() => match verdict {
                 Verdict::Deny => "these connections need a rule now".into(),
                 Verdict::Allow => "these connections no longer need a rule".into(),
             },
-            Cause::EndOfTier(tier) if verdict == Verdict::Deny => {
+            ChangeCause::EndOfTier(tier) if verdict == Verdict::Deny => {
                 format!("the tier {tier} applies now, and denies what none of its rules allows or passes on")
                     .into()
             }
-            Cause::EndOfTier(tier) => format!("the tier {tier} no longer denies them at its end").into(),
-            Cause::Other => "the settings of the host or the order of its rules change".into(),
+            ChangeCause::EndOfTier(tier) => {
+                format!("the tier {tier} no longer denies them at its end").into()
+            }
+            ChangeCause::Other => "the settings of the host or the order of its rules change".into(),
         }
     }
 

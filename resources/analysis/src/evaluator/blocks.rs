@@ -1,4 +1,5 @@
-//! The blocked addresses, from which a host accepts no connection.
+//! The blocked addresses, from which a host accepts no connection. A *block* is a GlobalNetworkSet that `block` has written, for all hosts or
+//! for one.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -8,10 +9,10 @@ use appliance_resources::blocks::only_host;
 use appliance_resources::expiry::Time;
 use appliance_resources::{Kind, ResourceKey};
 
-use super::address_set::{AddressSet, Addresses};
+use super::address_set::{AddressSet, AddressUnion};
 use super::objects::Objects;
 
-/// Smaller blocks are joined, so that a packet needs few lookups.
+/// Blocks with fewer ranges than this are joined into one set, so that a packet needs few lookups.
 const LARGE: usize = 256;
 
 /// The blocks of all hosts.
@@ -27,10 +28,12 @@ type Block = (ResourceKey, Arc<AddressSet>);
 #[derive(Default, PartialEq, Eq)]
 pub(super) struct Blocks {
     pub(super) each: Vec<Block>,
-    pub(super) all: Addresses,
+    /// The addresses of all of them.
+    pub(super) all: AddressUnion,
 }
 
 impl ClusterBlocks {
+    /// Collects the blocks that have not expired. Without a time, none has.
     pub(super) fn new(objects: &Objects, now: Option<Time>) -> ClusterBlocks {
         let mut common = Vec::new();
         let mut limited = BTreeMap::<String, Vec<Block>>::new();
@@ -63,7 +66,7 @@ impl Blocks {
     fn new(each: Vec<Block>) -> Blocks {
         let sets = || each.iter().map(|(_, set)| set);
         let small = Arc::new(AddressSet::union(sets().filter(|set| set.len() < LARGE).map(|set| &**set)));
-        let all = Addresses(sets().filter(|set| set.len() >= LARGE).cloned().chain([small]).collect());
+        let all = AddressUnion(sets().filter(|set| set.len() >= LARGE).cloned().chain([small]).collect());
         Blocks { each, all }
     }
 

@@ -1,4 +1,7 @@
-//! Lists the conditions that can decide about a packet, each as the region in which it is true.
+//! Lists everything that can decide about a packet at a host, for the searches that divide all packets into groups with one verdict.
+//!
+//! Each condition is a [`Region`], the set of packets for which it is true. The rules have such conditions, and so have the built-in checks:
+//! the failsafe port of SSH is the region "TCP to port 22". A check in `visit.rs` that has no region here is invisible to the searches.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +16,7 @@ use appliance_resources::{Kind, PolicyType, ResourceKey, parse_net};
 use ipnet::IpNet;
 
 use super::Evaluator;
-use super::address_set::{AddressSet, Addresses};
+use super::address_set::{AddressSet, AddressUnion};
 use super::area::{Area, Dimension};
 use super::endpoint::Endpoint;
 use super::policies::Profile;
@@ -27,7 +30,7 @@ const SPECIAL_TYPES: [(u8, &[u8]); 2] =
 /// The source addresses that each workload may use.
 const UNASSIGNED: [&str; 3] = ["0.0.0.0/32", "::/128", "fe80::/10"];
 
-/// A rule with its place.
+/// A rule with its policy, and its position there.
 #[derive(Clone, Copy)]
 pub(crate) struct PlacedRule<'a> {
     pub(crate) policy: &'a ResourceKey,
@@ -81,7 +84,7 @@ impl Evaluator {
         names.into_iter().map(String::as_str).collect()
     }
 
-    /// The built-in checks treat two interfaces alike if this value is equal for them, unless an endpoint or a rule names them.
+    /// A key that is equal for two interfaces if the built-in checks treat them alike, unless an endpoint or a rule names them.
     pub(crate) fn role_of(&self, interface: &str) -> impl Ord + use<> {
         (self.bridge(interface), self.is_named_bridge(interface), self.settings.is_workload(interface))
     }
@@ -97,7 +100,7 @@ impl Evaluator {
     }
 
     /// The workload behind an interface, and its addresses.
-    pub(crate) fn workload_at(&self, interface: &str) -> Option<(&ResourceKey, &Addresses)> {
+    pub(crate) fn workload_at(&self, interface: &str) -> Option<(&ResourceKey, &AddressUnion)> {
         let endpoint = self.endpoints.get(self.interfaces.own.get(interface)?)?;
         (endpoint.key.kind == Kind::WorkloadEndpoint).then_some((&endpoint.key, &endpoint.sources))
     }
@@ -116,7 +119,7 @@ impl Evaluator {
     }
 
     /// Each block with its addresses, and all blocked addresses.
-    pub(crate) fn block_sets(&self) -> (&[(ResourceKey, Arc<AddressSet>)], &Addresses) {
+    pub(crate) fn block_sets(&self) -> (&[(ResourceKey, Arc<AddressSet>)], &AddressUnion) {
         (&self.blocks.each, &self.blocks.all)
     }
 
@@ -171,7 +174,7 @@ impl Evaluator {
             regions.push(from_port(port(UDP, dhcp.destination), dhcp.source));
         }
 
-        let admitted: Option<Addresses> =
+        let admitted: Option<AddressUnion> =
             self.cluster_access.as_ref().map(|nets| nets.iter().copied().collect());
         for number in &open.inbound {
             regions.push(port(TCP, *number));
@@ -188,6 +191,7 @@ impl Evaluator {
             regions.extend(BRIDGE_SERVICES.map(|(protocol, number)| port(protocol, number)));
             regions.extend(DHCP_SERVER_PORTS.map(|number| from_port(protocol(UDP), Some(number))));
         }
+
         if !self.blocks.is_empty() {
             regions.push(
                 Region::from(Area::all(family)).with_addresses(Dimension::Source, Some(&self.blocks.all)),
@@ -199,9 +203,9 @@ impl Evaluator {
     /// The conditions for the addresses of the members, in both IP versions.
     pub(crate) fn member_regions(&self) -> Vec<Region> {
         let open = &self.host.always_open;
-        let mut sets: Vec<(u16, Dimension, Addresses)> = Vec::new();
+        let mut sets: Vec<(u16, Dimension, AddressUnion)> = Vec::new();
         if self.cluster_access.is_some() {
-            let clients: Addresses = open.sources.iter().copied().map(IpNet::from).collect();
+            let clients: AddressUnion = open.sources.iter().copied().map(IpNet::from).collect();
             sets.extend(open.inbound.iter().map(|port| (*port, Dimension::Source, clients.clone())));
         }
 
@@ -212,7 +216,7 @@ impl Evaluator {
         sets.extend(
             servers
                 .into_iter()
-                .map(|(port, nets)| (port, Dimension::Destination, Addresses::from_iter(nets))),
+                .map(|(port, nets)| (port, Dimension::Destination, AddressUnion::from_iter(nets))),
         );
 
         let regions = sets.iter().flat_map(|(port, end, addresses)| {
@@ -223,7 +227,7 @@ impl Evaluator {
 }
 
 impl Endpoint {
-    /// The source of a workload is checked in its replies too, so there are regions for both ends.
+    /// The regions for the addresses that a workload may send from. Its replies are checked too, so there are regions for both ends.
     pub(super) fn source_regions(&self, family: Family) -> Vec<Region> {
         if self.key.kind != Kind::WorkloadEndpoint {
             return Vec::new();
@@ -265,6 +269,7 @@ pub(crate) fn interfaces_at_side<'a>(
         };
         names.extend(failsafes.iter().filter_map(|open| open.interface.as_deref()));
     }
+
     // A host can have hundreds of guest bridges, so one stands for all of its kind.
     let mut bridges = BTreeMap::new();
     for name in states.iter().flat_map(|host| host.host.interfaces.keys()) {
@@ -272,6 +277,7 @@ pub(crate) fn interfaces_at_side<'a>(
             .entry(states.map(|host| (host.bridge(name), host.is_named_bridge(name))))
             .or_insert(name.as_str());
     }
+
     bridges.remove(&[(None, false); 2]);
     names.extend(bridges.into_values());
     names.remove(ANY_INTERFACE);

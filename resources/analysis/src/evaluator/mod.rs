@@ -62,7 +62,7 @@ use self::host::Settings;
 use self::interfaces::Interfaces;
 pub(crate) use self::{
     address_classes::AddressClasses,
-    address_set::Addresses,
+    address_set::AddressUnion,
     area::{Area, Dimension},
     cluster_policy::ClusterPolicy,
     conditions::{PlacedRule, interfaces_at_side},
@@ -84,7 +84,8 @@ pub use self::{
     objects::Changes,
     tier_order::{EndpointTiers, ListedTier, TierOrder},
     trace::{
-        Condition, ConnectionEvaluation, EntityCondition, Evaluation, Reason, RuleResult, StageTrace, Step,
+        Condition, ConnectionEvaluation, EntityCondition, Evaluation, Reason, RuleResult, RuleStep,
+        StageTrace,
     },
 };
 
@@ -174,7 +175,7 @@ impl Evaluator {
         }
     }
 
-    /// The same for one of many hosts, which share most of the preparation.
+    /// Prepares one of many hosts, which share most of the preparation in `cluster`.
     pub(crate) fn in_cluster(host: Host, cluster: &ClusterPolicy) -> Evaluator {
         let settings = cluster.settings(&host.name);
         let interfaces = Interfaces::new(&host, &settings, &cluster.objects);
@@ -188,6 +189,7 @@ impl Evaluator {
                 AnyResource::ClusterAccess(access) => Some(access.spec.parsed_nets()),
                 _ => None,
             });
+
         Evaluator {
             blocks: cluster.blocks(&host.name),
             nat: cluster.nat_of(&host.name),
@@ -244,6 +246,7 @@ impl Evaluator {
             false if matches!(first.protocol, TCP | SCTP | ICMP | ICMP_V6) => ConnectionState::Invalid,
             false => ConnectionState::New,
         };
+
         // Only untracked policy and the checks of workloads can deny a packet of an established connection.
         let needs_reply =
             !is_tracked || self.has_untracked_policy || self.interfaces.closes_unknown_workloads;

@@ -1,4 +1,7 @@
-//! What the endpoint of a protected host decides without a rule (`appliance_resources::protection`).
+//! The built-in decisions of a host that `protect` has closed, which need no rule (see `appliance_resources::protection`).
+//!
+//! Its *guests*, the containers and virtual machines behind its bridges, reach its DNS and DHCP servers. The host reaches its resolvers and
+//! its containers. Other machines reach a container only at its published ports. `visit.rs` asks these methods before and after the rules.
 
 use appliance_resources::packet::stage::Stage;
 use appliance_resources::packet::{Packet, TCP, UDP};
@@ -8,7 +11,7 @@ use appliance_resources::rule::verdict::Verdict;
 use super::Evaluator;
 use super::endpoint::Endpoint;
 use super::rule::Seen;
-use super::trace::{Decision, Reason};
+use super::trace::{Reason, StageDecision};
 
 /// A packet at the endpoint of a protected host.
 pub(super) struct ProtectedHost<'a> {
@@ -20,7 +23,7 @@ pub(super) struct ProtectedHost<'a> {
 }
 
 impl<'a> ProtectedHost<'a> {
-    /// `None` for any other endpoint.
+    /// Returns `None` if the endpoint is not that of a protected host.
     pub(super) fn new(
         evaluator: &'a Evaluator,
         endpoint: &'a Endpoint,
@@ -32,7 +35,7 @@ impl<'a> ProtectedHost<'a> {
     }
 
     /// Accepts the requests of guests for DNS and DHCP.
-    pub(super) fn service_for_guests(&self) -> Option<Decision<'static>> {
+    pub(super) fn service_for_guests(&self) -> Option<StageDecision<'static>> {
         let is_service = matches!(self.stage, Stage::Input | Stage::Published)
             && BRIDGE_SERVICES.contains(&(self.seen.protocol, self.seen.destination.port()))
             && self.bridge(self.seen.arriving).is_some();
@@ -40,7 +43,7 @@ impl<'a> ProtectedHost<'a> {
     }
 
     /// Accepts the outgoing packets that no policy can deny.
-    pub(super) fn needed_connection(&self) -> Option<Decision<'static>> {
+    pub(super) fn needed_connection(&self) -> Option<StageDecision<'static>> {
         let Seen { protocol, source, destination, leaving, .. } = self.seen;
         if !self.is_outgoing() {
             None
@@ -57,7 +60,7 @@ impl<'a> ProtectedHost<'a> {
     }
 
     /// Replaces the result for a packet that no rule has decided.
-    pub(super) fn instead_of(&self, reason: Reason<'_>) -> Option<Decision<'static>> {
+    pub(super) fn instead_of(&self, reason: Reason<'_>) -> Option<StageDecision<'static>> {
         match reason {
             Reason::Undecided if self.stage == Stage::ForwardIngress => {
                 Some((Verdict::Deny, self.why_not_forwarded()?))
@@ -71,6 +74,7 @@ impl<'a> ProtectedHost<'a> {
         }
     }
 
+    /// Why the host denies a forwarded packet that no rule has decided. `None` if the packet passes.
     fn why_not_forwarded(&self) -> Option<Reason<'static>> {
         let from = self.bridge(self.seen.arriving);
         if self.scope.closes_forwarding {

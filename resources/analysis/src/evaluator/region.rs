@@ -1,4 +1,6 @@
-//! The packets for which a condition is true, without a copy of the addresses that it names.
+//! A [`Region`] is the set of packets for which a condition is true, such as "TCP to port 22 from the list `office`".
+//!
+//! It is an [`Area`] whose addresses are references to shared sets, because a copy of a long list for each rule would be too large.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,16 +10,16 @@ use appliance_resources::packet::{Packet, Path};
 use ipnet::IpNet;
 
 use super::address_classes::AddressClasses;
-use super::address_set::{AddressSet, Addresses};
+use super::address_set::{AddressSet, AddressUnion};
 use super::area::{Area, Dimension};
 
 /// The packets of an area that have certain addresses.
 #[derive(Clone)]
 pub(crate) struct Region {
-    /// It has all addresses.
+    /// The protocols and ports. It does not restrict the addresses.
     pub(crate) area: Area,
     /// The addresses for each of [`Dimension::ADDRESSES`]. `None` stands for all.
-    pub(crate) ends: [Option<Addresses>; 2],
+    pub(crate) ends: [Option<AddressUnion>; 2],
 }
 
 /// Chooses the value of a field from its first and its last range.
@@ -36,7 +38,7 @@ impl Region {
     }
 
     /// Replaces the addresses of one end, if there are some.
-    pub(crate) fn with_addresses(mut self, end: Dimension, addresses: Option<&Addresses>) -> Region {
+    pub(crate) fn with_addresses(mut self, end: Dimension, addresses: Option<&AddressUnion>) -> Region {
         if let Some(addresses) = addresses {
             self.ends[usize::from(end == Dimension::Destination)] = Some(addresses.clone());
         }

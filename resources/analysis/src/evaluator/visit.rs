@@ -1,4 +1,7 @@
-//! What one stage does with a packet at one endpoint.
+//! Decides what one stage does with a packet at one endpoint.
+//!
+//! [`Visit::decide`] has the order: the checks for workloads, connection tracking, what is always open (such as the failsafe ports), the
+//! tiers, and at last the profiles. Each step returns `None` to leave the packet to the next one.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -18,7 +21,7 @@ use super::host::FailsafeGroup;
 use super::policies::{Profile, Rules};
 use super::protected_host::ProtectedHost;
 use super::rule::Seen;
-use super::trace::{Decision, Reason, RuleResult, Step, Steps};
+use super::trace::{Reason, RuleResult, RuleStep, StageDecision, Steps};
 
 #[cfg(test)]
 thread_local! {
@@ -29,7 +32,7 @@ thread_local! {
 /// A packet at an endpoint.
 pub(super) struct Visit<'a, 'p> {
     /// The steps that were recorded so far.
-    pub(super) steps: Vec<Step<'a>>,
+    pub(super) steps: Vec<RuleStep<'a>>,
     /// Which steps to record.
     wanted: Steps,
     evaluator: &'a Evaluator,
@@ -55,7 +58,7 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
         Visit { steps: Vec::new(), wanted, evaluator, endpoint, stage, info, packet, seen, is_limited: false }
     }
 
-    pub(super) fn decide(&mut self) -> Decision<'a> {
+    pub(super) fn decide(&mut self) -> StageDecision<'a> {
         let undecided = (Verdict::Allow, Reason::Undecided);
         if self.info.end == AtTheEnd::NextStage && !self.endpoint.has_policy(self.stage) {
             return undecided;
@@ -67,6 +70,7 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
                 undecided
             };
         }
+
         let protected = ProtectedHost::new(self.evaluator, self.endpoint, self.stage, self.packet);
         let early = self
             .workload_checks()
@@ -74,17 +78,20 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
             .or_else(|| self.connection())
             .or_else(|| self.always_open())
             .or_else(|| protected.as_ref()?.needed_connection());
+
         if let Some(decision) = early {
             return decision;
         }
         if let Some(unusable) = self.endpoint.closed.get(&self.stage) {
             return (Verdict::Deny, Reason::Unusable(unusable));
         }
+
         let decision = match self.tiers() {
             None if self.info.end == AtTheEnd::TiersAndProfiles => self.profiles(),
             decision => decision.unwrap_or(undecided),
         };
         let decision = protected.and_then(|host| host.instead_of(decision.1)).unwrap_or(decision);
+
         if self.is_limited && self.is_over_limit() {
             return (Verdict::Deny, Reason::OverLimit);
         }
@@ -98,7 +105,7 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
     }
 
     /// Checks that no policy can change: the source address of a workload, and tunnels.
-    fn workload_checks(&self) -> Option<Decision<'a>> {
+    fn workload_checks(&self) -> Option<StageDecision<'a>> {
         if self.info.endpoint != EndpointKind::Workload || self.info.is_ingress() {
             return None;
         }
@@ -113,8 +120,9 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
         (is_new && (is_vxlan || is_ip_in_ip)).then_some((Verdict::Deny, Reason::Tunnel))
     }
 
-    /// Untracked policy comes before connection tracking. All others apply only to the first packet of a connection.
-    fn connection(&self) -> Option<Decision<'a>> {
+    /// The decision by the state of the connection. Untracked policy comes before connection tracking, and all other policy applies only to
+    /// the first packet of a connection.
+    fn connection(&self) -> Option<StageDecision<'a>> {
         match self.packet.connection {
             _ if self.info.policies == PolicyClass::Untracked => None,
             ConnectionState::Established => Some((Verdict::Allow, Reason::Established)),
@@ -133,10 +141,11 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
     }
 
     /// Packets that no policy can deny at a HostEndpoint.
-    fn always_open(&mut self) -> Option<Decision<'a>> {
+    fn always_open(&mut self) -> Option<StageDecision<'a>> {
         if self.info.failsafes == Failsafes::None {
             return None;
         }
+
         let always_open = &self.evaluator.host.always_open;
         let Seen { protocol, source, destination, .. } = self.seen;
         let reason = if always_open.neighbour_discovery && self.packet.is_icmp_v6(NEIGHBOUR_DISCOVERY) {
@@ -157,14 +166,15 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
         Some((Verdict::Allow, reason))
     }
 
+    /// Whether `port-forward any` gives the packet's destination to another machine, so that the always open ports do not apply.
     fn is_for_whole_address(&self) -> bool {
         self.info.is_ingress()
             && self.info.failsafes == Failsafes::Ports
             && self.evaluator.is_for_whole_address(self.packet, self.seen.destination)
     }
 
-    /// The first matching rule with a limit applies to the failsafe ports of this host, wherever it stands.
-    fn failsafe_limit(&mut self) -> Option<Decision<'a>> {
+    /// Denies a client that exceeds a rate limit at a failsafe port. The first matching rule with a limit applies there, wherever it stands.
+    fn failsafe_limit(&mut self) -> Option<StageDecision<'a>> {
         let applies = matches!(self.stage, Stage::Input | Stage::Published)
             && !self.endpoint.closed.contains_key(&self.stage);
         let (policy, index, rule) =
@@ -175,12 +185,13 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
                     .find(|(_, rule)| rule.mismatch(&self.seen).is_none())
                     .map(|(index, rule)| (&rules.key, index, rule))
             })?;
+
         let result = RuleResult { index, action: rule.action, options: rule.options, mismatch: None };
-        self.record(Step { tier: None, policy, rule: Some(result) });
+        self.record(RuleStep { tier: None, policy, rule: Some(result) });
         self.is_over_limit().then_some((Verdict::Deny, Reason::OverLimit))
     }
 
-    /// The kernel counts a connection when it sees its first packet. One that arrives at `lo` has left there before.
+    /// Whether a limit drops the packet. The kernel counts a connection at its first packet, and one that arrives at `lo` was counted when it left.
     fn is_over_limit(&self) -> bool {
         let has_left = self.packet.path == Path::Loopback && self.info.is_ingress();
         self.evaluator.exceeds_limits && self.packet.connection == ConnectionState::New && !has_left
@@ -212,7 +223,7 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
     }
 
     /// `None` if no tier decides.
-    fn tiers(&mut self) -> Option<Decision<'a>> {
+    fn tiers(&mut self) -> Option<StageDecision<'a>> {
         let port = (self.wanted != Steps::Recorded).then_some(self.seen.destination.port());
         for tier in self.endpoint.tiers.get(&self.stage).into_iter().flatten() {
             let matched = tier.policies_for(port).find_map(|policy| self.rules(Some(&tier.name), policy));
@@ -230,7 +241,7 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
         None
     }
 
-    fn profiles(&mut self) -> Decision<'a> {
+    fn profiles(&mut self) -> StageDecision<'a> {
         for profile in &self.endpoint.profiles {
             let rules = match profile {
                 Profile::Found(rules) => rules,
@@ -249,7 +260,7 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
     fn rules(&mut self, tier: Option<&'a str>, rules: &'a Rules) -> Option<Action> {
         let (policy, list) = (&rules.key, rules.of(self.info.direction()));
         if list.is_empty() {
-            self.record(Step { tier, policy, rule: None });
+            self.record(RuleStep { tier, policy, rule: None });
         }
         for (index, rule) in list.iter().enumerate() {
             if self.wanted != Steps::Recorded && rule.excludes_port(self.seen.destination.port()) {
@@ -259,7 +270,7 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
             #[cfg(test)]
             COMPARED_RULES.set(COMPARED_RULES.get() + 1);
             let (action, mismatch) = (rule.action, rule.mismatch(&self.seen));
-            self.record(Step {
+            self.record(RuleStep {
                 tier,
                 policy,
                 rule: Some(RuleResult { index, action, options: rule.options, mismatch }),
@@ -275,7 +286,7 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
         None
     }
 
-    fn record(&mut self, step: Step<'a>) {
+    fn record(&mut self, step: RuleStep<'a>) {
         let is_wanted = match self.wanted {
             Steps::Recorded => true,
             Steps::OnlyMatches => step.rule.is_some_and(|rule| rule.mismatch.is_none()),

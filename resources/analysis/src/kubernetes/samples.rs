@@ -1,11 +1,12 @@
-//! Some connections that each Kubernetes cluster needs. They stand for all others of their kind.
+//! Sample packets of the connections that each Kubernetes cluster needs, such as one from a pod to the kubelet. Each stands for all others of
+//! its kind. Their verdicts show whether a change breaks the cluster, and whether the advised rules mend it.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use appliance_resources::address::Family;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::network::HostNetwork;
-use appliance_resources::packet::{CLIENT_PORT, Message, Packet, Path, TCP};
+use appliance_resources::packet::{CLIENT_PORT, Packet, Path, TCP, TransportMessage};
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::services::KUBELET_PORT;
 use ipnet::IpNet;
@@ -15,8 +16,8 @@ use crate::access::stranger;
 use crate::evaluator::Reason;
 use crate::tracer::PreparedPolicy;
 
-const TO_KUBELET: Message =
-    Message { protocol: TCP, source_port: CLIENT_PORT, port: KUBELET_PORT, icmp: None };
+const TO_KUBELET: TransportMessage =
+    TransportMessage { protocol: TCP, source_port: CLIENT_PORT, port: KUBELET_PORT, icmp: None };
 
 /// Upper limit for the nodes with samples.
 const NODES_MAX: usize = 64;

@@ -1,15 +1,17 @@
-//! The connections of one case in one state of the cluster.
+//! Tries the connections of one case of a PolicyTest: each client with each server and each port, in one state of the cluster.
+//!
+//! [`Case::run`] tries all of them. [`Case::broken_since`] is for the check before a write, and tries only those that the change can concern.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 
-use appliance_resources::packet::{Message, Path};
+use appliance_resources::packet::{Path, TransportMessage};
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{OnFailure, PolicyTestCase, PolicyTestEnd};
 
 use super::ends::{End, Ends, Side, version};
-use super::outcome::{Failure, Outcome};
+use super::outcome::{CaseOutcome, Failure};
 use crate::tracer::{Assumptions, AtAddress, Comparison, Doubt, Peer, PreparedPolicy, Question};
 
 /// Maximum number of connections in a case. Each takes some microseconds.
@@ -21,7 +23,7 @@ pub(super) struct Case<'a> {
     policy: &'a PreparedPolicy,
     clients: Rc<End>,
     servers: Rc<End>,
-    messages: Vec<Message>,
+    messages: Vec<TransportMessage>,
     may_continue: &'a dyn Fn() -> bool,
 }
 
@@ -33,7 +35,7 @@ type Change<'c> = (IpAddr, Option<AtAddress<'c>>);
 struct Connection {
     client: IpAddr,
     server: IpAddr,
-    message: Message,
+    message: TransportMessage,
 }
 
 impl<'a> Case<'a> {
@@ -43,16 +45,20 @@ impl<'a> Case<'a> {
         ends: &Ends<'a>,
         may_continue: &'a dyn Fn() -> bool,
     ) -> Case<'a> {
-        let mut messages: Vec<Message> =
-            ports(spec).iter().map(|port| Message::new(spec.protocol, *port)).collect();
+        let mut messages: Vec<TransportMessage> =
+            ports(spec).iter().map(|port| TransportMessage::new(spec.protocol, *port)).collect();
         // An attacker can choose any source port.
         if spec.expect == Verdict::Deny && !spec.ports.is_empty() {
             for usual in messages.clone() {
                 messages.extend(
-                    ends.boundaries.source_ports.iter().map(|port| Message { source_port: *port, ..usual }),
+                    ends.boundaries
+                        .source_ports
+                        .iter()
+                        .map(|port| TransportMessage { source_port: *port, ..usual }),
                 );
             }
         }
+
         Case {
             spec,
             policy,
@@ -69,10 +75,10 @@ impl<'a> Case<'a> {
     }
 
     /// Tries all connections.
-    pub(super) fn run(&self) -> Outcome {
+    pub(super) fn run(&self) -> CaseOutcome {
         match self.connections().find(|connection| !self.is_as_expected(*connection)) {
             Some(connection) => self.failure(connection),
-            None => self.problem().unwrap_or(Outcome::Passed),
+            None => self.problem().unwrap_or(CaseOutcome::Passed),
         }
     }
 
@@ -81,15 +87,15 @@ impl<'a> Case<'a> {
         self.connections().flat_map(|connection| self.policy.doubts(&self.question(connection))).collect()
     }
 
-    /// What a change has broken, and whether this can refuse the change.
+    /// The failure that a change has caused, and whether it refuses the change or only warns.
     ///
-    /// It can if a connection had the expected verdict `before`, or if the case had no failure. So an old failure does not block a
+    /// It refuses if a connection had the expected verdict `before`, or if the case had no failure. So an old failure does not block a
     /// repair, and does not hide a new failure.
     pub(super) fn broken_since(
         &self,
         before: &Case<'_>,
         comparison: &Comparison<'_>,
-    ) -> Option<(Outcome, OnFailure)> {
+    ) -> Option<(CaseOutcome, OnFailure)> {
         let mut new_failure = None;
         for connection in self.changed_since(before, comparison) {
             if self.is_as_expected(connection) {
@@ -101,11 +107,12 @@ impl<'a> Case<'a> {
                 return Some((self.failure(connection), OnFailure::Refuse));
             }
         }
+
         let new_problem = || self.problem().filter(|problem| before.problem().as_ref() != Some(problem));
         match new_failure.map(|connection| self.failure(connection)).or_else(new_problem) {
             None => self.opened_since(before).map(|connection| (self.failure(connection), OnFailure::Warn)),
-            Some(empty @ Outcome::Empty(_)) => Some((empty, OnFailure::Warn)),
-            Some(outcome) if matches!(before.run(), Outcome::Passed | Outcome::Empty(_)) => {
+            Some(empty @ CaseOutcome::Empty(_)) => Some((empty, OnFailure::Warn)),
+            Some(outcome) if matches!(before.run(), CaseOutcome::Passed | CaseOutcome::Empty(_)) => {
                 Some((outcome, OnFailure::Refuse))
             }
             Some(outcome) => Some((outcome, OnFailure::Warn)),
@@ -145,6 +152,7 @@ impl<'a> Case<'a> {
             }
             changed
         };
+
         let changed = clients.into_iter().flat_map(of_client);
         changed.take_while(|_| (self.may_continue)()).filter(|connection| self.has(*connection))
     }
@@ -156,7 +164,7 @@ impl<'a> Case<'a> {
         (clients.len() * servers.len() - unchanged(&clients) * unchanged(&servers)) * self.messages.len()
     }
 
-    /// The clients and the servers. A new address counts as one that has moved.
+    /// What has changed at each client, and at each server. A new address counts as one that has moved.
     fn changes<'c>(&self, before: &Case<'_>, comparison: &Comparison<'c>) -> [Vec<Change<'c>>; 2] {
         // The comparison knows only the hosts of the ends.
         let has_routers = self.names_guests() || before.names_guests();
@@ -193,8 +201,8 @@ impl<'a> Case<'a> {
         possible.map(move |message| Connection { client, server, message: *message })
     }
 
-    /// Connections of a host to itself do not count, because they use no interface to the network. Neither do those with its
-    /// guests, unless the case names guests.
+    /// Whether a connection belongs to the case. Those of a host to itself do not, because they use no interface to the network. Neither do
+    /// those with its guests, unless the case names guests.
     fn has(&self, Connection { client, server, .. }: Connection) -> bool {
         !self.policy.is_internal(client, server)
             && (self.names_guests() || !self.policy.is_between_host_and_guest(client, server))
@@ -231,46 +239,50 @@ impl<'a> Case<'a> {
     }
 
     /// Why the case cannot pass, whatever the verdicts are.
-    fn problem(&self) -> Option<Outcome> {
+    fn problem(&self) -> Option<CaseOutcome> {
         for (field, spec, end) in
             [("from", &self.spec.from, &self.clients), ("to", &self.spec.to, &self.servers)]
         {
             if let Some(endpoint) = &end.unknown {
-                return Some(Outcome::Unknown(format!(
+                return Some(CaseOutcome::Unknown(format!(
                     "{field}: the addresses of {endpoint} are not known; set expectedIPs"
                 )));
             }
             if let Some(endpoint) = &end.unreported {
-                return Some(Outcome::Empty(format!(
+                return Some(CaseOutcome::Empty(format!(
                     "{field}: {endpoint} is not tested, because its host has reported no address"
                 )));
             }
             if end.addresses.is_empty() {
-                return Some(Outcome::Empty(format!("{field}: {}", nothing_matches(spec))));
+                return Some(CaseOutcome::Empty(format!("{field}: {}", nothing_matches(spec))));
             }
         }
+
         if self.is_too_large() {
             let reason = format!(
                 "there are more than {CASE_CONNECTIONS_MAX} connections to try; choose fewer clients or servers"
             );
-            return Some(Outcome::Unknown(reason));
+            return Some(CaseOutcome::Unknown(reason));
         }
+
         let reason = "no client has an address of the same IP version as a server on another host";
         self.connections()
             .next()
             .is_none()
             .then(|| reason.to_owned())
             .or_else(|| self.untested_version())
-            .map(Outcome::Empty)
+            .map(CaseOutcome::Empty)
     }
 
-    /// A case that denies `::/0` must not pass for an endpoint with only an IPv4 address: its interface can have IPv6, too.
+    /// Why one IP version of the case cannot be tried. A case that denies `::/0` must not pass for an endpoint with only an IPv4 address,
+    /// because its interface can have IPv6, too.
     fn untested_version(&self) -> Option<String> {
         if self.spec.expect == Verdict::Allow
             || (self.spec.from.nets.is_empty() && self.spec.to.nets.is_empty())
         {
             return None;
         }
+
         [(&self.clients, &self.servers), (&self.servers, &self.clients)].into_iter().find_map(|(nets, other)| {
             let mut versions = nets.addresses.iter().map(version);
             let (version, endpoint) = versions.find_map(|version| other.without_version.get_key_value(&version))?;
@@ -281,17 +293,19 @@ impl<'a> Case<'a> {
         })
     }
 
-    fn failure(&self, connection: Connection) -> Outcome {
+    fn failure(&self, connection: Connection) -> CaseOutcome {
         let Connection { client, server, message } = connection;
         let (from, to) = (message.client(client), message.server(server));
         match self.policy.answer(&self.question(connection)) {
-            Ok(answer) => Outcome::Failed(Box::new(Failure { from, to, expected: self.spec.expect, answer })),
-            Err(error) => Outcome::Unknown(format!("{from} -> {to}: {}", error.reason)),
+            Ok(answer) => {
+                CaseOutcome::Failed(Box::new(Failure { from, to, expected: self.spec.expect, answer }))
+            }
+            Err(error) => CaseOutcome::Unknown(format!("{from} -> {to}: {}", error.reason)),
         }
     }
 }
 
-/// A protocol without ports has the port 0.
+/// The ports of a case. A protocol without ports has the port 0.
 fn ports(spec: &PolicyTestCase) -> &[u16] {
     if spec.ports.is_empty() { &[0] } else { &spec.ports }
 }

@@ -1,11 +1,11 @@
-//! A question about a connection, and the notation of its two ends: `10.0.0.5`, `host1:443/tcp`, `hep/host1-eth0/icmp:8`.
+//! The connection that a trace asks about, and the notation of its two ends: `10.0.0.5`, `host1:443/tcp`, `hep/host1-eth0/icmp:8`.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 
 use appliance_resources::packet::{
-    CLIENT_PORT, ECHO_REQUEST, ECHO_REQUEST_V6, IcmpMessage, Message, Packet, WITH_PORTS,
+    CLIENT_PORT, ECHO_REQUEST, ECHO_REQUEST_V6, IcmpMessage, Packet, TransportMessage, WITH_PORTS,
 };
 use appliance_resources::rule::domain::AddressNames;
 use appliance_resources::services::protocol_number;
@@ -19,7 +19,7 @@ pub struct Question {
     /// The server.
     pub to: Peer,
     /// The protocol with its ports, or with its ICMP message.
-    pub message: Message,
+    pub message: TransportMessage,
     /// Where the packet arrives at the server or at the router. Without it, the route to the client decides.
     pub interface: Option<String>,
     /// Where the packet leaves the client or the router.
@@ -113,7 +113,7 @@ struct Parts<'a> {
 
 impl Question {
     /// A connection between two ends, on the way that their addresses decide.
-    pub fn between(from: Peer, to: Peer, message: Message) -> Question {
+    pub fn between(from: Peer, to: Peer, message: TransportMessage) -> Question {
         Question {
             from,
             to,
@@ -128,7 +128,7 @@ impl Question {
         }
     }
 
-    /// The names of a packet at a host. A client that looks up the name of its server has learned that address.
+    /// The DNS names of a packet's addresses at a host. A client that looks up the name of its server has learned that address.
     pub(super) fn names_of(&self, node: &str, packet: &Packet) -> AddressNames {
         let (client, server) = (packet.source.ip(), packet.final_destination().ip());
         let mut names = AddressNames::default();
@@ -143,6 +143,7 @@ impl Question {
                 names.destination.clone_from(&known.destination);
             }
         }
+
         names.source.extend(self.from.name_of(client));
         if packet.path.begins_here() {
             names.destination.extend(self.to.name_of(server));
@@ -157,6 +158,7 @@ impl Question {
             let reason = "write one address or name; the protocol belongs to the other end";
             return Err(QuestionError::new("from", reason));
         }
+
         let server = parts(to).map_err(|reason| QuestionError::new("to", reason))?;
         let message = message(&server, client.port).map_err(|reason| QuestionError::new("to", reason))?;
         let assumptions = Assumptions {
@@ -180,17 +182,20 @@ impl Peer {
     }
 }
 
+/// Splits the text of one end into its peer, its port and its protocol.
 fn parts(text: &str) -> Result<Parts<'_>, String> {
     if text.contains('%') {
         return Err(format!(
             "{text:?} has a zone; write only the address, and name the interface separately"
         ));
     }
+
     let (named, rest): (fn(String) -> Peer, &str) = match text.split_once('/') {
         Some(("node", rest)) => (Peer::Node, rest),
         Some(("hep", rest)) => (Peer::Endpoint, rest),
         _ => (Peer::Name, text),
     };
+
     let (place, protocol) = match rest.split_once('/') {
         Some((place, protocol)) => (place, Some(protocol)),
         None => (rest, None),
@@ -198,6 +203,7 @@ fn parts(text: &str) -> Result<Parts<'_>, String> {
     if let Ok(address) = IpAddr::from_str(place) {
         return Ok(Parts { peer: Peer::Address(address), port: None, protocol });
     }
+
     let (name, port) = match place.rsplit_once(':') {
         Some((name, port)) => {
             let port = port.parse().ok().filter(|port| *port > 0);
@@ -205,6 +211,7 @@ fn parts(text: &str) -> Result<Parts<'_>, String> {
         }
         None => (place, None),
     };
+
     let in_brackets = name.strip_prefix('[').and_then(|name| name.strip_suffix(']'));
     let peer = match IpAddr::from_str(in_brackets.unwrap_or(name)) {
         Ok(address) => Peer::Address(address),
@@ -216,7 +223,8 @@ fn parts(text: &str) -> Result<Parts<'_>, String> {
     Ok(Parts { peer, port, protocol })
 }
 
-fn message(server: &Parts<'_>, client_port: Option<u16>) -> Result<Message, message::Message> {
+/// The protocol with its ports or its ICMP type, from the text of the server. A port without a protocol means TCP.
+fn message(server: &Parts<'_>, client_port: Option<u16>) -> Result<TransportMessage, message::Message> {
     let (name, icmp) = match server.protocol {
         Some(protocol) => {
             protocol.split_once(':').map_or((protocol, None), |(name, icmp)| (name, Some(icmp)))
@@ -227,6 +235,7 @@ fn message(server: &Parts<'_>, client_port: Option<u16>) -> Result<Message, mess
             return Err(problem.then("; ").then(EXAMPLES));
         }
     };
+
     let known = ProtocolName::ALL.iter().find(|known| known.as_str().eq_ignore_ascii_case(name));
     let protocol = known
         .map(|known| known.number())
@@ -238,15 +247,17 @@ fn message(server: &Parts<'_>, client_port: Option<u16>) -> Result<Message, mess
         (false, Some(_)) => return Err(format!("{name} has no ports; {EXAMPLES}").into()),
         _ => {}
     }
+
     let default = match protocol {
         1 => Some(ECHO_REQUEST),
         58 => Some(ECHO_REQUEST_V6),
         _ if icmp.is_some() => return Err(format!("only icmp and icmpv6 have a type; {EXAMPLES}").into()),
         _ => None,
     };
+
     let icmp = default.map(|default| icmp_message(icmp, default)).transpose()?;
     let source_port = if server.port.is_some() { client_port.unwrap_or(CLIENT_PORT) } else { 0 };
-    Ok(Message { protocol, source_port, port: server.port.unwrap_or(0), icmp })
+    Ok(TransportMessage { protocol, source_port, port: server.port.unwrap_or(0), icmp })
 }
 
 /// `TYPE` or `TYPE:CODE`.

@@ -20,12 +20,12 @@ use ipnet::IpNet;
 use super::flow::{Description, Direction, Flow};
 use crate::evaluator::AddressSet;
 use crate::tracer::{DecidedBy, Half, PreparedPolicy};
-use crate::words::{self, Cause};
+use crate::words::{self, VerdictCause};
 
-/// The objects that have addresses.
+/// Looks up which host, workload or list has an address.
 pub struct Names<'a> {
     pub(super) policy: &'a PreparedPolicy,
-    /// The endpoints, and then the sets.
+    /// The objects that have addresses: the endpoints, and then the sets.
     pub(super) owners: Vec<(&'a AnyResource, &'a Arc<AddressSet>)>,
 }
 
@@ -117,7 +117,7 @@ impl<'a> Names<'a> {
         let title = self.deciding_policy(flow).and_then(words::title);
         let is_ssh = flow.direction == Direction::Incoming
             && self.is_ssh(&flow.host, flow.key.protocol, flow.key.port);
-        Cause { command: title.as_deref(), is_ssh, ..flow.decision.cause() }.text()
+        VerdictCause { command: title.as_deref(), is_ssh, ..flow.decision.cause() }.text()
     }
 
     /// Adds the words for its cause to one part of a trace.
@@ -129,7 +129,7 @@ impl<'a> Names<'a> {
             return;
         };
 
-        let cause = Cause {
+        let cause = VerdictCause {
             is_allowed: half.verdict == Verdict::Allow,
             tier: step.tier.as_deref(),
             policy: step.policy.as_ref(),
@@ -217,6 +217,7 @@ impl<'a> Names<'a> {
         })
     }
 
+    /// The first workload or set with this address: among the blocks if `is_block`, and otherwise among the others.
     fn owner(&self, address: IpAddr, is_block: bool) -> Option<&'a AnyResource> {
         let mut others = self.owners.iter().filter(|(object, _)| {
             object.kind() != Kind::HostEndpoint && object.block().is_some() == is_block
