@@ -38,7 +38,9 @@ async fn create_command(socket: &Path, entry: &Entry) -> Result<(), ClientError>
     let checked = gate::for_blocks(&entry.spec);
     let checked =
         checked.ok_or_else(|| ClientError::Local("only a block or an unblock can be queued".into()))?;
-    client.write(&checked, &entry.spec).await?;
+
+    // A response that this version cannot read must not count as a refusal, because the ban is stored.
+    client.write(&checked, &entry.spec.clone().with_json_response()).await?;
     Ok(())
 }
 

@@ -7,7 +7,7 @@
 //! * [`netlink`] and [`nf_tables`] talk to the kernel. The dataplane uses them too, for its own table.
 //! * [`legacy_tables`] names the tables of iptables-legacy, which nf_tables does not have, and `iptables` runs the programs for them.
 //!
-//! All functions read the network namespace of the calling thread.
+//! Netlink reads the network namespace of the calling thread, and `/proc/net` that of the process's main thread.
 
 pub mod forwarding;
 pub mod interfaces;

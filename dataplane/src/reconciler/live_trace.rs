@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use appliance_resources::packet::live_trace::{TraceCommand, DURATION_MAX, FLOWS_MAX, Recording, Reply};
+use appliance_resources::packet::live_trace::{DURATION_MAX, FLOWS_MAX, Recording, Reply, TraceCommand};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tracing::{info, warn};

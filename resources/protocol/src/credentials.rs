@@ -30,7 +30,7 @@ pub struct List<T> {
 }
 
 /// The request for a join token.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct TokenRequest {
     /// The lifetime; `None` for the default.

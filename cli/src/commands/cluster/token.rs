@@ -98,7 +98,7 @@ async fn create(args: &TokenCreate, env: &mut Environment) -> Result<ExitStatus,
         protect: spec_of_token(&args.protect, env)?,
         ephemeral_seconds: args.ephemeral.map(|silence| silence.as_secs()),
     };
-    let answer = administer(&env.client()?, &wanted.with_json_response()).await?;
+    let answer = administer(&env.client()?, &wanted.clone().with_json_response()).await?;
     let issued: IssuedToken = decode(&answer)?;
     let uses = match (&args.node_name, args.uses) {
         (Some(name), _) => format!("the node name {name}"),

@@ -28,10 +28,15 @@ pub(super) async fn print(
     let flags = ExposureFlags { view: env.console.will_show_view(format), ..ExposureFlags::default() };
     let request = ExposureRequest::of_address(address, flags);
     let response = stored::query(client, &request.with_json_response()).await?;
-    let status: AddressStatus = decode(&response)?;
 
+    // A script gets the JSON even if this version cannot read it.
+    if format.is_data() {
+        env.console.print(Printout::in_format(format).data(|| response));
+        return Ok(());
+    }
+
+    let status: AddressStatus = decode(&response)?;
     let printout = Printout::in_format(format)
-        .data(|| response)
         .for_pipe(|| describe(&status))
         .pipe_warnings(&status.remarks.obstacles)
         .pipe_warnings(&status.remarks.block_gap)

@@ -3,7 +3,7 @@
 use appliance_analysis::words;
 use appliance_protocol::queries::rule_usage::{PolicyUsage, RuleMatches, RuleUsageRequest};
 use appliance_resources::packet::origin::Reference;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::flows::warn_of_unknown;
 use crate::args::traffic::Unused;

@@ -10,7 +10,7 @@ use appliance_host::interfaces::Interfaces;
 use appliance_host::listeners::ipvs::Ipvs;
 use appliance_resources::blocks::ban::Ban;
 use appliance_resources::packet::always_open::AlwaysOpen;
-use appliance_resources::packet::live_trace::{Command, Flow, Reply};
+use appliance_resources::packet::live_trace::{Flow, Reply, TraceCommand};
 use appliance_resources::{LostChanges, MissingModule, TrialReport};
 use tokio::sync::mpsc;
 
@@ -143,7 +143,7 @@ pub(crate) enum Action {
     /// Run a command of a live trace. [`Event::LiveTrace`] follows if the trace begins or ends.
     LiveTrace {
         id: u64,
-        command: Command,
+        command: TraceCommand,
         reply: mpsc::Sender<Reply>,
         is_enforced: bool,
     },

@@ -8,7 +8,7 @@ use std::io;
 use std::sync::LazyLock;
 
 use appliance_resources::kinds::trial::RETURN_DELAY;
-use appliance_resources::packet::live_trace::Command;
+use appliance_resources::packet::live_trace::TraceCommand;
 use appliance_resources::{Kind, ResourceKey, TrialReport};
 
 use super::{ENDPOINT, TRIAL_DURATION, interfaces, policy, updates};
@@ -104,8 +104,10 @@ impl Host {
             Action::PauseLearner(_) => self.print("pause the learner".to_owned()),
             Action::EndLiveTrace(error) => self.print(format!("end the live trace: {error}")),
             Action::LiveTrace { command, is_enforced, .. } => match command {
-                Command::Start { flows, .. } if is_enforced => return Some(Event::LiveTrace(Some(flows))),
-                Command::Start { .. } => self.print("refuse the live trace".to_owned()),
+                TraceCommand::Start { flows, .. } if is_enforced => {
+                    return Some(Event::LiveTrace(Some(flows)));
+                }
+                TraceCommand::Start { .. } => self.print("refuse the live trace".to_owned()),
                 _ => return Some(Event::LiveTrace(None)),
             },
             Action::ListLastRuleset => return Some(Event::Start(self.list())),

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use appliance_resources::blocks::ban::Ban;
 use appliance_resources::packet::always_open::AlwaysOpen;
-use appliance_resources::packet::live_trace::Command;
+use appliance_resources::packet::live_trace::TraceCommand;
 use appliance_resources::{AnyResource, LostChanges};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -188,8 +188,8 @@ impl Simulation {
             }
             ["abort", name] => self.write("", Some(TrialChange::Ended { name: name.to_owned() })),
             ["live-trace", verb] => {
-                let start = Command::Start { flows: Vec::new(), duration: TRIAL_DURATION };
-                let command = if verb == "start" { start } else { Command::Stop };
+                let start = TraceCommand::Start { flows: Vec::new(), duration: TRIAL_DURATION };
+                let command = if verb == "start" { start } else { TraceCommand::Stop };
                 Input::LiveTrace { id: 1, command, reply: mpsc::channel(1).0 }
             }
             _ => panic!("unknown command {words:?}"),
