@@ -425,7 +425,7 @@ pub(crate) struct SnapshotRestore {
     pub(crate) format: OutputFlag,
 }
 
-/// Enough for years of writes, because the number of writes after the snapshot is unknown.
+/// The default of `--revision-jump`. It is enough for years of writes, because the number of writes after the snapshot is unknown.
 const REVISION_JUMP: u64 = 1_000_000_000;
 
 /// `recover`.

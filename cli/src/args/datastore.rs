@@ -1,4 +1,4 @@
-//! The arguments of `datastore`.
+//! The arguments and help texts of `datastore`, which moves data between this cluster and a Calico installation.
 
 use clap::Subcommand;
 

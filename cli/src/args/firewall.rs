@@ -1,4 +1,4 @@
-//! The arguments and help texts of the commands that need no manifest: `protect`, `allow`, `deny`, `block` and `status`.
+//! The arguments and help texts of the commands that need no manifest, such as `protect`, `allow`, `deny`, `block` and `status`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -46,7 +46,7 @@ impl ChangeFlags {
         self.dry_run.is_some() || self.impact
     }
 
-    /// The format in which standard output has the objects, and nothing else.
+    /// The format if `-o` asks for the objects that the command stores. Standard output then has only these objects.
     pub(crate) fn objects(&self) -> Option<ObjectFormat> {
         match self.output? {
             ChangeFormat::Yaml => Some(ObjectFormat::Yaml),
@@ -210,7 +210,7 @@ pub(crate) struct DockerFlags {
 }
 
 impl DockerFlags {
-    /// `None` without either flag.
+    /// `Some(true)` for `--past-docker`, `Some(false)` for `--no-past-docker`, and `None` without either flag.
     pub(crate) fn past_docker(&self) -> Option<bool> {
         (self.past_docker || self.no_past_docker).then_some(self.past_docker)
     }
@@ -506,6 +506,7 @@ pub(crate) struct Refresh {
     pub(crate) change: ChangeFlags,
 }
 
+/// Parses the value of `--for`: a duration such as `2h`, or a number of seconds.
 pub(super) fn lifetime(text: &str) -> Result<Duration, String> {
     let lifetime = text.parse().map(Duration::from_secs).or_else(|_| duration::parse(text))?;
     let is_valid = (Duration::from_secs(1)..=Duration::from_secs(FOR_SECONDS_MAX)).contains(&lifetime);

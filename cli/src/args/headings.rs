@@ -1,4 +1,4 @@
-//! The groups of flags in `--help`. The short help of `-h` has only the flags without a heading.
+//! The headings under which `--help` groups the flags of a command. The short help of `-h` has only the flags without a heading.
 
 pub(super) const MORE: &str = "More options";
 pub(super) const FORWARDING: &str = "Forwarded connections";

@@ -1,4 +1,4 @@
-//! The arguments of the commands that read the past.
+//! The arguments of the commands that show or restore earlier revisions: `history`, `diff`, `blame`, `rollback` and `undo`.
 
 use std::time::Duration;
 

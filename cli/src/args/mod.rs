@@ -473,7 +473,7 @@ pub(crate) struct Completion {
 }
 
 impl Args {
-    /// The log level. A `-l` that is no level is a label selector in the commands that have one.
+    /// The log level that the command line asks for. In the commands that select by labels, `-l` counts only if its value is a log level.
     pub(crate) fn log_level(&self) -> &str {
         let selects = match &self.command {
             Some(Command::Apply(Apply { prune, .. }) | Command::Diff(Diff { prune, .. })) => prune.prune,

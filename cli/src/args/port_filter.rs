@@ -1,14 +1,14 @@
-//! The value of `--port` in `status`, `drops` and `flows`.
+//! Parses the value of `--port` in `status`, `drops` and `flows`, such as `5432`, `53/udp`, `https`, `vrrp` or `ping`.
 
 use appliance_planner::ports::Ports;
 use appliance_resources::ProtocolName;
 
 use crate::services::{self, Services};
 
-/// The connections that a reader asks about.
+/// The connections to show. Protocols are IP protocol numbers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum PortFilter {
-    /// Without a protocol, the port of each protocol that has ports.
+    /// One port. Without a `protocol`, it matches that port in each protocol that has ports.
     Port {
         number: u16,
         protocol: Option<u8>,
@@ -39,6 +39,7 @@ impl PortFilter {
     }
 }
 
+/// Parses a port, and falls back to the service names of this machine. Such a name must stand for exactly one port.
 fn port_or_profile(text: &str) -> Result<PortFilter, String> {
     fixed_port(text).or_else(|why| {
         let Ok(resolved) = Services::of_this_machine().resolve(&[text.to_owned()]) else { return Err(why) };
@@ -52,12 +53,13 @@ fn port_or_profile(text: &str) -> Result<PortFilter, String> {
     })
 }
 
-/// A number, a protocol or a built-in name.
+/// Parses the forms that mean the same on every machine: a port number, a protocol, or the built-in name of a service.
 fn fixed_port(text: &str) -> Result<PortFilter, String> {
     let text = text.to_lowercase();
     if let Some(protocol) = appliance_resources::services::protocol_number(&text) {
         return Ok(PortFilter::Protocol(protocol));
     }
+
     let (name, protocol) =
         text.split_once('/').map_or((&text[..], None), |(name, protocol)| (name, Some(protocol)));
     let known = appliance_resources::services::services().find(|(known, _)| *known == name);

@@ -5,7 +5,7 @@ use super::{
 };
 
 impl Command {
-    /// Whether a different version of the node matters. These are the commands with which calicoctl checks it.
+    /// Whether `ctl` warns if the node has another version. calicoctl checks the version in the same commands.
     pub(crate) fn checks_version(&self) -> bool {
         use Command::{Apply, Create, Datastore, Delete, Get, Label, Patch, Replace};
         matches!(
@@ -51,7 +51,7 @@ impl Command {
         }
     }
 
-    /// Whether the command has `--sever`.
+    /// Whether the user has given `--sever`.
     pub(crate) fn severs(&self) -> bool {
         match self {
             Command::Create(Create { write, .. })
@@ -65,7 +65,7 @@ impl Command {
         }
     }
 
-    /// Whether the command can close SSH for everybody, so that the node should know its ports. Finding them takes a moment.
+    /// Whether the command can close SSH for everybody. Only then does `ctl` look up the SSH ports for the node, which takes a moment.
     pub(crate) fn can_close_ssh(&self) -> bool {
         (self.changes() || self.replaces_rules())
             && !matches!(
@@ -88,7 +88,7 @@ impl Command {
         )
     }
 
-    /// Whether `--json` can describe the result: the command changes objects, or the cluster itself.
+    /// Whether the command changes objects or the cluster itself, so that `--json` can describe its result.
     pub(crate) fn writes(&self) -> bool {
         match self {
             Command::Diff(_) | Command::Edit(_) => false,
@@ -104,7 +104,8 @@ impl Command {
         }
     }
 
-    /// Whether the command changes objects, or calculates a change.
+    /// Whether the command changes objects, or calculates a change as `diff` does. Unlike `writes`, it leaves out administration such as
+    /// `join`.
     pub(crate) fn changes(&self) -> bool {
         match self {
             Command::Create(_) | Command::Apply(_) | Command::Replace(_) | Command::Delete(_) => true,
@@ -118,7 +119,7 @@ impl Command {
             Command::Rollback(_) | Command::Sever(_) | Command::Leave(_) | Command::ClusterAccess(_) => true,
             Command::Trial(verb) => !matches!(verb, trial::Trial::Status(_)),
             Command::Datastore(Datastore::Migrate(verb)) => !matches!(verb, Migrate::Export),
-            // ENDPOINT_ID profile append|remove|set
+            // The words of a change are `ENDPOINT_ID profile append|remove|set`.
             Command::Endpoint(args) => args.words.get(2).is_some_and(|verb| verb != "show"),
             _ => false,
         }

@@ -1,4 +1,4 @@
-//! The options that `protect` and `token create` share.
+//! The flags that say how a host is protected. `protect` applies them at once, and `token create` stores them for each host that joins.
 
 use clap::Args;
 

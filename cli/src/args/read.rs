@@ -1,4 +1,4 @@
-//! The arguments of the commands that read objects, and the selection of objects by their labels.
+//! The arguments of the commands that only read: `get`, `describe`, `trace`, `test` and `explain`. The label selector `-l` is also here.
 
 use std::net::SocketAddr;
 
@@ -63,7 +63,7 @@ pub(crate) struct LabelSelector {
 }
 
 impl LabelSelector {
-    /// The requirements of both arguments.
+    /// The label requirements of `-l` and `--selector`, joined by commas. A `-l` that is a log level is left out.
     pub(crate) fn requirements(&self) -> Option<String> {
         let short = self.short.as_deref().filter(|text| !logging::is_level(text));
         let given: Vec<&str> = short.into_iter().chain(self.selector.as_deref()).collect();
@@ -176,7 +176,8 @@ pub(crate) struct Explain {
     pub(crate) recursive: bool,
 }
 
-/// Refuses `key==`. The API accepts it and selects the objects in which the label is empty, which is rarely meant.
+/// Checks a label selector, and refuses `key==`. The API accepts that form and selects the objects in which the label is empty, which is
+/// rarely meant.
 fn parse_selector(text: &str) -> Result<String, String> {
     if text.split(',').any(|requirement| requirement.trim_end().ends_with("==")) {
         return Err("no value after '=='; for the empty value write 'key='".to_string());

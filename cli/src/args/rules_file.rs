@@ -1,4 +1,6 @@
 //! The arguments and help texts of `sync` and `report`, and the commands that a rules file can have.
+//!
+//! A *rules file* has one command on each line, such as `allow 443/tcp --to web1`. `export` prints such a file, and `sync` applies it.
 
 use std::path::PathBuf;
 

@@ -144,6 +144,7 @@ pub(crate) struct Dashboard {
     pub(crate) no_open: bool,
 }
 
+/// Parses `--since` of `drops` and `flows`. A host keeps only the flows of its last hour.
 fn last_hour(text: &str) -> Result<Duration, String> {
     let since = duration::parse(text)?;
     let is_kept = (Duration::from_secs(1)..=Duration::from_secs(3_600)).contains(&since);

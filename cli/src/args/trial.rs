@@ -8,8 +8,8 @@ use super::cluster::OutputFlag;
 use super::headings::TRIAL;
 use crate::duration;
 
-/// The options of [`TrialFlags`]. An option that conflicts with `--confirm` must name all of them: otherwise clap accepts the
-/// others without `--confirm`.
+/// The clap ids of all options in `TrialFlags`. An option that conflicts with `--confirm` must conflict with all of them: otherwise clap
+/// accepts the other trial options without `--confirm`.
 pub(super) const TRIAL_FLAGS: [&str; 5] = ["confirm", "keep_if_quiet", "probe", "detach", "at_console"];
 
 /// Options of the commands that can try a change.

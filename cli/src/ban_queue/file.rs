@@ -1,7 +1,7 @@
-//! The file of the queue: one line of JSON for each command, the oldest first.
+//! The file of the ban queue: one line of JSON for each `block` or `unblock`, the oldest first. `ctl` appends, and the node sends.
 //!
-//! The sender overwrites the first byte of each line that it has sent, so that a restart does not repeat it, and empties the file
-//! after the last one. The file is locked for each access, but never during a request.
+//! The node overwrites the first byte of each line that it has sent, so that a restart does not repeat the command. It empties the file
+//! after the last line. The file is locked for each access, but never during a request.
 
 use std::fs::{DirBuilder, File};
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
@@ -21,7 +21,7 @@ const QUEUE_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// The first byte of a line that was sent.
 const SENT: &[u8] = b"#";
 
-/// A queued command, with what its request has in headers.
+/// A queued command, with the values that its request sends as HTTP headers.
 #[derive(Serialize, Deserialize)]
 pub struct Entry {
     /// The command.
@@ -34,14 +34,14 @@ pub struct Entry {
     pub(crate) tun_ports: Option<String>,
 }
 
-/// The open file, and the position of the sender in it.
+/// The open file, and the byte offset at which the node continues to read.
 pub struct Queue {
     file: File,
     position: u64,
 }
 
 impl Queue {
-    /// The file for the node with this socket.
+    /// The path of the queue for the node with this socket.
     pub fn path(socket: &Path) -> PathBuf {
         socket.with_file_name(FILE)
     }
@@ -59,7 +59,7 @@ impl Queue {
             .mode(0o600)
             .custom_flags(OFlags::NOFOLLOW.bits().cast_signed())
             .open(path)?;
-        // The node sends the commands with its own rights.
+        // The node sends the commands with its own rights, so no other user may be able to add one.
         let metadata = file.metadata()?;
         if metadata.uid() != geteuid().as_raw() || metadata.mode() & 0o022 != 0 {
             return Err(io::Error::other("another user can write this file; delete it"));
@@ -69,7 +69,7 @@ impl Queue {
 
     /// Appends a command, and closes the file.
     pub(crate) fn push(self, entry: &Entry) -> io::Result<()> {
-        // The line break is first, because a full disk may have cut the last line.
+        // The line break comes before the entry, because a full disk may have cut off the previous line.
         let line = format!("\n{}", serde_json::to_string(entry)?);
         self.file.lock()?;
         let end = self.file.metadata()?.len();
@@ -79,7 +79,7 @@ impl Queue {
         self.file.write_all_at(line.as_bytes(), end)
     }
 
-    /// The oldest command that was not sent. It does not wait for the lock, but fails with `WouldBlock`.
+    /// Returns the oldest command that was not sent. If another process has the lock, this fails with `WouldBlock` instead of waiting.
     pub fn first(&mut self) -> io::Result<Option<Entry>> {
         self.file.try_lock()?;
         let entry = self.read_first();
@@ -92,6 +92,7 @@ impl Queue {
         self.file.write_all_at(SENT, self.position)
     }
 
+    /// Advances `position` to the first line that is neither sent nor damaged. If there is none, empties the file.
     fn read_first(&mut self) -> io::Result<Option<Entry>> {
         self.file.seek(SeekFrom::Start(self.position))?;
         for line in BufReader::new((&self.file).take(QUEUE_BYTES_MAX)).split(b'\n') {
@@ -104,6 +105,7 @@ impl Queue {
             }
             self.position += line.len() as u64 + 1;
         }
+
         self.position = 0;
         self.file.set_len(0)?;
         Ok(None)

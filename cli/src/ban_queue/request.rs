@@ -20,7 +20,7 @@ pub enum SendError {
     Refused(String),
 }
 
-/// Makes one attempt.
+/// Sends the command once. The caller decides about a retry.
 pub async fn send(socket: &Path, entry: &Entry) -> Result<(), SendError> {
     match create_command(socket, entry).await {
         Ok(()) => Ok(()),

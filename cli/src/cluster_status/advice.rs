@@ -1,4 +1,7 @@
-//! Advice for the operator that follows from the status of a cluster.
+//! Derives advice for the operator from the status of a cluster, such as which host to start when the quorum is lost.
+//!
+//! Many sentences have two forms, `either(released, for_people)`. Scripts read the first from a pipe, so it must not change. A terminal
+//! shows the second.
 
 use appliance_protocol::OpenEnum;
 use appliance_protocol::status::{ClusterStatus, MemberRole, MemberStatus};
@@ -12,12 +15,13 @@ use crate::duration;
 
 /// Certificates are renewed long before this, so a shorter remaining time is a problem.
 const CERTIFICATE_DAYS_MIN: i64 = 14;
+
 /// Advice for the operator, the most urgent first. Empty for a healthy cluster.
 pub(crate) fn advice(status: &ClusterStatus, now: OffsetDateTime) -> Vec<Message> {
     advice_for_check(status, false, now)
 }
 
-/// The same for an operator who may have accepted the risk of two voters.
+/// Like `advice`, but leaves out the risk of two voters if the operator has accepted it with `cluster check --accept two-voters`.
 pub(crate) fn advice_for_check(
     status: &ClusterStatus,
     accepts_two_voters: bool,
@@ -101,7 +105,7 @@ fn advice_few_voters(status: &ClusterStatus) -> Option<Message> {
     })
 }
 
-/// The names of the members that keep the cluster below the level that other members support.
+/// The names of the members that keep the cluster below the highest feature level that another member supports.
 pub(crate) fn members_below_highest_level(status: &ClusterStatus) -> Vec<&str> {
     let level = |member: &MemberStatus| member.feature_level.unwrap_or(0);
     let highest =
@@ -124,6 +128,7 @@ fn advice_feature_level(status: &ClusterStatus) -> Option<Message> {
     })
 }
 
+/// Advice for a replica that reaches no leader, and therefore knows nothing about the other members.
 fn advice_on_replica(status: &ClusterStatus) -> Message {
     let group = status.members.iter().filter(|member| member.is_in_group());
     let names: Vec<&str> = group.map(|member| member.name.as_str()).collect();
@@ -141,6 +146,7 @@ fn advice_on_replica(status: &ClusterStatus) -> Message {
         .then(what_works_without_quorum())
 }
 
+/// Advice for a cluster without a quorum: a summary, and then the steps to try, with `recover` as the last resort.
 fn advice_quorum(status: &ClusterStatus) -> Vec<Message> {
     let (reachable, all, needed) = (status.reachable_voters(), status.voters().count(), status.quorum_size());
     let released = format!(
@@ -162,6 +168,7 @@ fn advice_quorum(status: &ClusterStatus) -> Vec<Message> {
                 .then(" cannot connect to each other: check port 2380 between the hosts, in both directions."),
         ];
     }
+
     let lost: Vec<String> =
         status.missing().filter(|member| member.role == MemberRole::Voter).map(describe_location).collect();
     vec![
@@ -230,13 +237,14 @@ fn advice_member(member: &MemberStatus, now: OffsetDateTime) -> Vec<Message> {
                 .then(" without it; its log shows the progress."),
         );
     }
+
     match &member.enforcement {
         Some(state) if *state == Disarmed => advice.push(
             Message::from(format!("{name} reports {state}, so it accepts all traffic. "))
                 .then("To close it, run there: ")
                 .shell("appliance arm"),
         ),
-        // An alarm names all such hosts, and the command for them.
+        // An alarm of the cluster already names all hosts that keep their last rules, and the command for them.
         Some(_) if member.host_state.as_ref().is_some_and(|state| state.has_gap(GapKind::LostChanges)) => {}
         Some(state) if *state != Enforcing && *state != Disabled && *state != OpenEnum::default() => {
             let reported = format!("{name} reports {state}. For the reason: ");
@@ -255,6 +263,7 @@ fn advice_member(member: &MemberStatus, now: OffsetDateTime) -> Vec<Message> {
         }
         _ => {}
     }
+
     match certificate_left(member, now).map(|left| left.whole_days()) {
         Some(days) if days < 0 => advice.push(Message::from(format!(
             "The certificate of {name} has expired by the clock of this host, which shows {}. If that is right, other members reject \
@@ -267,6 +276,7 @@ fn advice_member(member: &MemberStatus, now: OffsetDateTime) -> Vec<Message> {
         ))),
         _ => {}
     }
+
     if member.lags() && member.reachable {
         let lag = member.lag.unwrap_or(0);
         advice.push(

@@ -1,4 +1,6 @@
-//! Conclusions from the status of a cluster: the member for a recovery, and in `advice` what the operator should do.
+//! Reads the status of a cluster from a node's response, and draws conclusions from it.
+//!
+//! This file chooses the member with which `recover` should continue. `advice` says what the operator should do about each problem.
 
 pub(crate) mod advice;
 
@@ -37,15 +39,18 @@ pub(crate) fn recovery_candidate(status: &ClusterStatus) -> Option<RecoveryCandi
         (member.last_term.filter(|_| terms_known).unwrap_or(0), member.last.unwrap_or(0))
     };
     let applied = |member: &MemberStatus| member.applied.unwrap_or(0);
+
     let best_log =
         candidates().max_by_key(|member| (log(member), applied(member), status.is_answering(member)))?;
     let most_applied =
         candidates().max_by_key(|member| (applied(member), log(member), status.is_answering(member)))?;
+
     // Whether `member` has every entry that `other` has. If terms are unknown, only applied entries are certain.
     let has_all = |member: &MemberStatus, other: &MemberStatus| {
         let end = if terms_known { member.last.unwrap_or(0) } else { applied(member) };
         log(member) >= log(other) && end >= applied(other)
     };
+
     Some(if has_all(best_log, most_applied) {
         RecoveryCandidate::One(best_log.name.clone())
     } else if has_all(most_applied, best_log) {

@@ -1,5 +1,5 @@
-//! Reads calicoctl's connection file. A node is named by keys that calicoctl does not have: `apiEndpoints`,
-//! `apiCACertFile`, and `apiToken` or `apiCertFile` with `apiKeyFile`.
+//! Reads the connection file of calicoctl (`calicoctl.cfg`). To name one of our nodes, the file needs keys that calicoctl itself does not
+//! have: `apiEndpoints`, `apiCACertFile`, and either `apiToken` or `apiCertFile` with `apiKeyFile`.
 //!
 //! The keys of calicoctl (`etcd*`, `k8s*`) are ignored with a warning, so that an existing file is not an error.
 
@@ -68,7 +68,7 @@ impl ConfigFile {
             .then(|| format!("{path}: {} ignored: there is no external datastore", keys.join(", ")))
     }
 
-    /// The cluster that `apiEndpoints` names.
+    /// The connection to the cluster in `apiEndpoints`, or `None` if the file lacks that key.
     pub(crate) fn remote(&self, read: ReadFile) -> Result<Option<Remote>, String> {
         let Some(list) = &self.spec.api_endpoints else { return Ok(None) };
         let (path, ca) = (self.path.display(), self.spec.api_ca_cert_file.as_deref());

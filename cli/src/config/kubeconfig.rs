@@ -1,4 +1,4 @@
-//! Reads the current context of a kubeconfig.
+//! Reads the servers, the CA and the credentials from the current context of a kubeconfig.
 //!
 //! `insecure-skip-tls-verify` and `exec` are errors. If they were ignored, users would think that they have an effect.
 
@@ -21,7 +21,7 @@ struct Kubeconfig {
     users: Option<Vec<Named<User>>>,
 }
 
-/// An entry of a list.
+/// An entry in one of the kubeconfig's lists, such as `{name: prod, cluster: {…}}`.
 #[derive(Debug, Deserialize)]
 struct Named<T> {
     name: String,
@@ -46,8 +46,9 @@ struct Cluster {
     extensions: Option<Vec<Named<Value>>>,
 }
 
-/// Further servers in the extension are ignored.
+/// Upper limit for the servers that are read from our extension of the kubeconfig. Further ones are ignored.
 const SERVERS_MAX: usize = 64;
+
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 struct User {
@@ -67,6 +68,8 @@ pub(crate) fn read(path: &Path, read: ReadFile) -> Result<Remote, String> {
     let (file, node) = yaml::deserialize::<Kubeconfig>(&read_file(path, read)?)
         .map_err(|error| at_line(error.line, format!("not a kubeconfig: {}", error.message)))?;
     let at = |parent: &str, field: &str, why| at_line(node.line_of(&format!("{parent}.{field}")), why);
+
+    // Each `in_…` is the path of an entry in the file, from which an error gets its line number.
     let name = file.current_context.filter(|name| !name.is_empty());
     let context = name
         .ok_or("no current-context is set".to_owned())
@@ -76,6 +79,7 @@ pub(crate) fn read(path: &Path, read: ReadFile) -> Result<Remote, String> {
         .map_err(|error| at(&in_context, "cluster", error))?;
     let (user, in_user) = find(file.users.unwrap_or_default(), "user", context.user)
         .map_err(|error| at(&in_context, "user", error))?;
+
     let unsupported = |parent: &str, field| at(parent, field, format!("{field} is not supported"));
     let is_false = |value: &Value| *value == false || value.as_str().and_then(yaml::boolean) == Some(false);
     if cluster.insecure_skip_tls_verify.as_ref().is_some_and(|value| !is_false(value)) {
@@ -84,6 +88,8 @@ pub(crate) fn read(path: &Path, read: ReadFile) -> Result<Remote, String> {
     if user.exec.is_some() {
         return Err(unsupported(&in_user, "exec"));
     }
+
+    // A certificate or a key is either inline, as base64, or in a file of its own.
     let folder = path.parent().unwrap_or(Path::new("."));
     let pem = |data: &Option<String>, file: &Option<PathBuf>, parent: &str, name: &str| match (data, file) {
         (Some(data), _) => {
@@ -105,6 +111,7 @@ pub(crate) fn read(path: &Path, read: ReadFile) -> Result<Remote, String> {
             "the cluster has no certificate-authority, so the server cannot be verified".into(),
         )
     })?;
+
     let chain =
         pem(&user.client_certificate_data, &user.client_certificate, &in_user, "client-certificate-data")?;
     let key = pem(&user.client_key_data, &user.client_key, &in_user, "client-key-data")?;
@@ -117,11 +124,12 @@ pub(crate) fn read(path: &Path, read: ReadFile) -> Result<Remote, String> {
         }
         _ => Credentials::None,
     };
+
     let endpoints = all_endpoints(&cluster).map_err(|error| at(&in_cluster, "server", error))?;
     Ok(Remote { endpoints, ca, server_name: cluster.tls_server_name, credentials })
 }
 
-/// The server, then the other servers from the extension.
+/// The server of the cluster, followed by the other members. A kubeconfig has only one `server`, so our own extension lists the others.
 fn all_endpoints(cluster: &Cluster) -> Result<Vec<super::Endpoint>, String> {
     let mut all = endpoints(&cluster.server)?;
     let ours = cluster.extensions.iter().flatten().filter(|named| named.name == EXTENSION);
@@ -136,14 +144,14 @@ fn all_endpoints(cluster: &Cluster) -> Result<Vec<super::Endpoint>, String> {
     Ok(all)
 }
 
-/// The entry with this name, and its path in the file.
+/// The entry with this name, and its path in the file, such as `clusters[0].cluster`.
 fn find<T>(list: Vec<Named<T>>, kind: &str, name: String) -> Result<(T, String), String> {
     let found = list.into_iter().enumerate().find(|(_, entry)| entry.name == name);
     let (index, entry) = found.ok_or_else(|| format!("no {kind} named '{name}'"))?;
     Ok((entry.value, format!("{kind}s[{index}].{kind}")))
 }
 
-/// Editors and `base64` wrap long lines.
+/// Decodes base64. Whitespace is ignored, because editors and the `base64` command wrap long lines.
 fn decode(data: &str) -> Option<Vec<u8>> {
     base64::engine::general_purpose::STANDARD.decode(data.split_whitespace().collect::<String>()).ok()
 }

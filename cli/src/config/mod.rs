@@ -121,12 +121,14 @@ pub(crate) fn resolve(
         let kubeconfig = flags.kubeconfig.clone().or(environment_kubeconfig);
         return found(remote_connection(flags.server.as_deref(), kubeconfig.as_deref(), file_remote, read)?);
     }
+
     // `--config` is a flag too, so a server in that file has precedence over environment variables.
     if flags.config.is_some()
         && let Some(remote) = file_remote()?
     {
         return found(Connection::Tls(remote));
     }
+
     let environment_remote = environment.server.is_some() || environment_kubeconfig.is_some();
     if environment.socket.is_some() && environment_remote {
         return Err("APPLIANCE_SOCKET cannot be combined with APPLIANCE_KUBECONFIG or APPLIANCE_SERVER; unset one, or use a flag".into());
@@ -141,7 +143,9 @@ pub(crate) fn resolve(
     if let Some(remote) = file_remote()? {
         return found(Connection::Tls(remote));
     }
-    // A stopped node has no socket. `KUBECONFIG` may then belong to a Kubernetes cluster on the same host.
+
+    // `KUBECONFIG` counts only on a host without a node. A stopped node has no socket, so the data directory is checked too: otherwise
+    // `ctl` could connect to a Kubernetes cluster on the same host.
     let exists =
         |path: &&str| read(Path::new(path)).err().is_none_or(|error| error.kind() != io::ErrorKind::NotFound);
     let kubectl =
@@ -154,8 +158,8 @@ pub(crate) fn resolve(
     }
 }
 
-/// The servers come from `server` or from the kubeconfig. CA and credentials come from the kubeconfig or the
-/// connection file.
+/// Builds a TLS connection. The addresses come from `server`, or else from the kubeconfig. The CA and the credentials come from the
+/// kubeconfig, or else from calicoctl's connection file.
 fn remote_connection(
     server: Option<&str>,
     kubeconfig: Option<&Path>,
@@ -209,12 +213,12 @@ fn endpoint(url: &str) -> Result<Endpoint, String> {
     Ok(Endpoint { host, port: uri.port_u16().unwrap_or(DEFAULT_PORT) })
 }
 
-/// Reads a file that another file names.
+/// Reads a file, and names its path in the error.
 fn read_file(path: &Path, read: ReadFile) -> Result<Vec<u8>, String> {
     read(path).map_err(|error| format!("{}: {error}", path.display()))
 }
 
-/// Reads a certificate, a key or a token, in the encoding in which it was saved.
+/// Reads a certificate, a key or a token, and converts it to UTF-8 from the encoding in which it was saved.
 fn read_text_file(path: &Path, read: ReadFile) -> Result<Vec<u8>, String> {
     let bytes = read_file(path, read)?;
     Ok(text::decode(&bytes).map_or(bytes, String::into_bytes))

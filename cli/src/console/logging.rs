@@ -1,4 +1,4 @@
-//! `--log-level`: log lines on standard error.
+//! Sets up the log of `ctl` on standard error. `--log-level` takes the names of calicoctl's levels.
 
 use tracing_subscriber::filter::LevelFilter;
 

@@ -1,4 +1,4 @@
-//! Standard output and standard error; two strings in tests.
+//! The console, through which a command writes to standard output and standard error. Tests capture both streams in strings.
 //!
 //! Control characters in names and messages could change the terminal, so they are replaced: always in errors, and in
 //! results if they go to a terminal. Warnings from nodes are collected in [`Warnings`] and printed before the next output,
@@ -59,12 +59,13 @@ pub(crate) struct Console {
     pub(crate) screens: Screens,
     /// Only a command that shows one view and ends has a pager.
     pub(crate) pager: Option<Pager>,
-    /// While a watch prepares its next picture, both streams go here.
+    /// While a watch prepares its next screen (a *frame*), both streams go here.
     frame: Option<String>,
-    /// Errors and warnings lose their hints about these flags.
+    /// The flags that this command does not have. Errors and warnings omit the hints that suggest them.
     pub(crate) lacking_flags: &'static [Flag],
     /// Whether the command shows a plan, so that the warnings which repeat its rows are left out.
     pub(crate) omits_plan_warnings: bool,
+    /// The warnings that were left out for the plan. They are printed after all if the plan fails.
     omitted_warnings: Vec<CommandWarning>,
 }
 
@@ -87,6 +88,7 @@ enum Sink {
     Captured {
         out: String,
         err: String,
+        /// After this many further prints, standard output counts as closed.
         prints_left: usize,
     },
 }
@@ -121,7 +123,8 @@ impl Console {
         }
     }
 
-    /// The screen for a view. `None` if a program reads standard output. A result does not need this: see [`Console::print`].
+    /// The screen for a view, or `None` if a program reads standard output. To print a result, use `Console::print`, which chooses the form
+    /// itself.
     pub(crate) fn screen(&self) -> Option<Screen> {
         self.screens.out
     }
@@ -162,7 +165,7 @@ impl Console {
         }
     }
 
-    /// Collects all output for one picture of a watch. The warnings of the previous picture can appear again.
+    /// Begins to collect all output for one frame of a watch. The warnings of the previous frame can appear again.
     pub(crate) fn begin_frame(&mut self) {
         self.warnings.forget();
         self.frame = Some(String::new());
@@ -185,7 +188,7 @@ impl Console {
         self.print_out(&format!("{SAVE_CURSOR}{ERASE_PREVIOUS_LINE}{}{RESTORE_CURSOR}", printable(line)));
     }
 
-    /// Flushes, so that the rows of a watch appear at once.
+    /// Writes to standard output and flushes it, so that the rows of a watch appear at once.
     fn print_out(&mut self, text: &str) {
         if let Some(frame) = &mut self.frame {
             return frame.push_str(text);
@@ -205,7 +208,7 @@ impl Console {
         }
     }
 
-    /// From now on, standard output gets only what [`Console::print_outcome`] prints.
+    /// Switches to `--json`: standard output is collected in the outcome, and only `Console::print_outcome` prints.
     pub(crate) fn collect_output(&mut self) {
         self.collects_output = true;
         self.screens.out = None;
@@ -221,7 +224,8 @@ impl Console {
         self.outcome.clone()
     }
 
-    /// Names the hosts that lack the change of the command, unless its view has done so, and those that cannot save it.
+    /// Warns of the hosts that do not enforce the change of the command, unless its view has named them already. Also warns of the hosts
+    /// that cannot save the change for their next boot.
     pub(crate) fn print_missing(&mut self) {
         let unsaved = std::mem::take(&mut self.outcome.record().unsaved);
         if let Some(warning) = lagging::unsaved(&unsaved) {
@@ -294,7 +298,8 @@ impl Console {
         self.print_warnings();
     }
 
-    /// Leaves out the warnings that a plan repeats, for a command that will print one with `--impact`. Only a view has these rows.
+    /// Announces that the command will print a plan for `--impact`, so that the warnings which repeat its rows are left out. This has no
+    /// effect in a pipe, because only a view has these rows.
     pub(crate) fn expect_plan(&mut self) {
         self.omits_plan_warnings |= self.screen().is_some();
     }
@@ -336,6 +341,7 @@ impl Console {
         self.warnings.clone()
     }
 
+    /// Removes the hints about flags that this command does not have.
     fn fitting(&self, message: impl Into<Message>) -> Message {
         message.into().without_flags(self.lacking_flags)
     }

@@ -1,7 +1,8 @@
-//! What a command has changed, for `--json` and for its tick.
+//! Records what a command has changed. `--json` prints the record, and `enforcement::tick` uses it to ask whether the hosts enforce the
+//! change.
 //!
-//! Each way to write notes its effect here: a Command, a transaction, a single object, a trial and the admin API. So a command needs
-//! no code of its own for the flag.
+//! Each write path notes its effect here: a `Command` object, a transaction, a single object, a trial and the admin API. So a command needs
+//! no code of its own for `--json`.
 
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,45 +17,47 @@ use serde::{Deserialize, Serialize};
 use crate::facts::lagging::{Intent, NotInForce};
 use crate::output::summary::Effect;
 
-/// All clones share one record.
+/// A handle to the record of the running command. All clones share one record.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Outcome(Arc<Mutex<Record>>);
 
 /// The object that `--json` prints.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Record {
-    /// Whether something has changed or is on trial, or with a dry run would.
+    /// Whether something has changed or is on trial. In a dry run: whether something would change.
     pub(crate) changed: bool,
+    /// One line for each thing that differs, such as `+ HostEndpoint(eth0)`.
     pub(crate) difference: Vec<String>,
     pub(crate) warnings: Vec<CommandWarning>,
-    /// That of the last change, or else the one that the node has read.
+    /// The revision of the last change, or else the revision that the node has read.
     pub(crate) revision: Option<u64>,
     /// The trial that is still open.
     pub(crate) trial: Option<String>,
-    /// With `--impact`: the status of the Impact.
+    /// With `--impact`: the response of the node about the effects of the change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) impact: Option<ImpactStatus>,
     /// With `--impact`: what the command would do, for people.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) preview: Vec<String>,
-    /// What the command prints without the flag.
+    /// What the command would print without `--json`.
     pub(crate) output: String,
     pub(crate) error: Option<String>,
-    /// Only for the page: the sentences about the hosts that lack the change.
+    /// Only for the web page: the sentences about the hosts that lack the change.
     #[serde(default, rename = "notInForce", skip_serializing_if = "Vec::is_empty")]
     pub(crate) not_in_force: Vec<String>,
-    /// Whether a person waits for the result, at a terminal or on the page.
+    /// Whether a person waits for the result, at a terminal or on the web page.
     #[serde(skip)]
     pub(crate) is_for_person: bool,
     /// The first and the last revision that the command has written, if they are known.
     #[serde(skip)]
     pub(crate) stored: Option<RangeInclusive<u64>>,
+    /// Whether the command opens or closes traffic. The sentences about hosts that lack the change depend on it.
     #[serde(skip)]
     pub(crate) intent: Intent,
-    /// Why the change is not in force, until that is printed.
+    /// Why the change is not in force on all hosts. The code that prints the reason takes it out.
     #[serde(skip)]
     pub(crate) missing: Option<NotInForce>,
-    /// The hosts that cannot save the change for their next boot, until that is printed.
+    /// The hosts that cannot save the change for their next boot. The code that prints them takes them out.
     #[serde(skip)]
     pub(crate) unsaved: Vec<String>,
     /// The logins that a warning about a lock-out has covered.
@@ -63,7 +66,7 @@ pub(crate) struct Record {
     /// Whether the operator must learn how to take a stored change back.
     #[serde(skip)]
     pub(crate) needs_way_back: bool,
-    /// `None` for a dry run, a trial and a refused write.
+    /// How to take the change back. `None` for a dry run, a trial and a refused write.
     #[serde(skip)]
     pub(crate) way_back: Option<WayBack>,
 }
@@ -81,6 +84,7 @@ impl Outcome {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Notes the node's response to a command such as `allow`.
     pub(crate) fn of_command(&self, status: &CommandStatus) {
         let mut record = self.record();
         record.changed |= status.changed == Some(true);
@@ -94,7 +98,7 @@ impl Outcome {
         }
     }
 
-    /// Why the change is not in force, and what it would do. The caller prints that.
+    /// Takes the reason why the change is not in force, together with the intent of the command. The caller must print that reason.
     pub(crate) fn take_missing(&self) -> Option<(NotInForce, Intent)> {
         let mut record = self.record();
         Some((record.missing.take()?, record.intent))
@@ -119,13 +123,14 @@ impl Outcome {
         record
     }
 
-    /// For a change that was noted by its dry run, and is refused after all.
+    /// Forgets a change that its dry run has noted, but that is refused after all.
     pub(crate) fn forget_change(&self) {
         let mut record = self.record();
         record.changed = false;
         record.difference.clear();
     }
 
+    /// Notes the write of one object.
     pub(crate) fn of_object(&self, key: &ResourceKey, effect: Effect, revision: u64) {
         let mut record = self.record();
         record.note_revision(revision);
@@ -142,7 +147,7 @@ impl Outcome {
 }
 
 impl Record {
-    /// 0 stands for an unknown revision.
+    /// Keeps the highest revision so far. 0 stands for an unknown revision, and is ignored.
     pub(crate) fn note_revision(&mut self, revision: u64) {
         if revision != 0 {
             self.revision = self.revision.max(Some(revision));
@@ -157,7 +162,8 @@ impl Record {
         }
     }
 
-    /// A text keeps the reason with which it came first. Only the web page also gets its parts, which have the words for people.
+    /// Notes a warning once: a repeated text keeps its first reason. The parts of the message, which have the words for people, are kept
+    /// only for the web page.
     pub(crate) fn note_warning(&mut self, reason: WarningReason, warning: impl Into<Message>) {
         let mut warning = CommandWarning::new(reason, warning);
         if !self.is_for_person {

@@ -49,7 +49,8 @@ pub(crate) struct Printout<'a> {
     data: Option<Box<dyn FnOnce() -> Value + 'a>>,
     text: Option<Box<dyn FnOnce() -> String + 'a>>,
     view: Option<Box<dyn FnOnce(Screen) -> Page + 'a>>,
-    /// These follow the text on standard error. A view says the same in its own layout, but the released text must not grow.
+    /// In a pipe, the notes and the warnings follow the text on standard error, because the released text must not grow. A view says the
+    /// same in its own layout.
     notes: Vec<Message>,
     warnings: Vec<Message>,
 }

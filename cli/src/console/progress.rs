@@ -27,7 +27,7 @@ pub(crate) struct Progress(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
-    /// The activities, each inside of the one before.
+    /// The running activities, the outermost first, each with its text and its start time.
     activities: Vec<(String, Instant)>,
     /// The line while it is visible.
     bar: Option<ProgressBar>,
@@ -62,12 +62,12 @@ impl Progress {
         Activity { progress: self.clone(), depth: state.activities.len() }
     }
 
-    /// Shows nothing while the result exists, because the cursor is behind a prompt.
+    /// Hides the line until the returned activity is dropped, for the time in which the cursor is behind a prompt.
     pub(crate) fn silence(&self) -> Activity {
         self.begin("")
     }
 
-    /// Erases the line, and writes output before the line can return.
+    /// Erases the line and calls `write`. The line is not drawn again before `write` returns.
     pub(crate) fn interrupt<T>(&self, write: impl FnOnce() -> T) -> T {
         let mut state = self.state();
         state.erase();
@@ -87,7 +87,7 @@ impl Progress {
 }
 
 impl State {
-    /// Returns whether the command still runs.
+    /// Draws or erases the line, and returns whether the command still runs.
     fn draw(&mut self) -> bool {
         match self.line(Instant::now()).filter(|_| !self.has_ended) {
             Some(line) => {

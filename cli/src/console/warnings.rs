@@ -1,4 +1,4 @@
-//! The warnings of nodes between their arrival and the next output. Each text is printed once.
+//! Buffers the warnings that arrive with the responses of nodes, until the console prints its next output. Each text is printed once.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,11 +16,12 @@ pub(crate) struct Warnings(Arc<Mutex<WarningList>>);
 
 #[derive(Debug, Default)]
 struct WarningList {
+    /// All texts that were added, printed or not.
     known: BTreeSet<String>,
     unprinted: Vec<Message>,
     /// The texts that the command prints itself.
     ignored: BTreeSet<String>,
-    /// The texts whose cause a later write can remove.
+    /// The texts that describe the stored state, and not one change. A later write can remove their cause.
     of_state: BTreeSet<String>,
     origins: Origins,
 }
@@ -46,7 +47,7 @@ impl Warnings {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).of_state.contains(text)
     }
 
-    /// Removes the texts that are not printed yet. They can be added again.
+    /// Removes and returns the warnings that are not printed yet. They can be added again.
     pub(crate) fn withdraw(&self) -> Vec<Message> {
         let mut list = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let texts = std::mem::take(&mut list.unprinted);
@@ -66,7 +67,7 @@ impl Warnings {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).origins = origins;
     }
 
-    /// The text as it will be printed.
+    /// Appends the file and the line of the object that a warning is about, as `take` does.
     pub(super) fn located(&self, text: Message) -> Message {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).origins.locate(text)
     }

@@ -1,4 +1,6 @@
-//! Adds the state of hosts to the status of a cluster with older nodes, which do not report it or do not pass it on.
+//! Fills in the `HostState` of members in a cluster status, for clusters with older nodes.
+//!
+//! An older node does not report that state, or does not pass it on. `ctl` then derives it from the NodeReports and the HostEndpoints.
 
 use appliance_analysis::coverage::Coverage;
 use appliance_protocol::status::{ClusterStatus, MemberStatus};
@@ -13,7 +15,7 @@ use crate::error::ClientError;
 use crate::object;
 use crate::response::decode;
 
-/// Gives each member that has a report a state. If the reports cannot be read, the states stay unknown.
+/// Gives a state to each member that lacks one but has a report. If the reports cannot be read, the states stay unknown.
 pub(crate) async fn complete(client: &Client, status: &mut ClusterStatus) {
     let lacks_state = |member: &MemberStatus| member.host_state.is_none() && member.enforcement.is_some();
     if !status.members.iter().any(lacks_state) {

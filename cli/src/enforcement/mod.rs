@@ -1,7 +1,8 @@
-//! What the hosts enforce, according to their own reports.
+//! Finds out what the hosts enforce, according to their own reports.
 //!
-//! [`node_reports`] reads the reports, and [`wait`] waits until they have a revision. [`host_states`] completes the status of a
-//! cluster with older nodes. [`tick`] asks the node which hosts lack the change of a command.
+//! `node_reports` reads the reports, and `wait` implements `--wait`: it polls until all hosts enforce a revision. `tick` makes the short
+//! check after a write without `--wait`, which decides whether the result gets its tick (✓). `host_states` completes the status of a
+//! cluster with older nodes.
 
 pub(crate) mod host_states;
 pub(crate) mod node_reports;

@@ -1,4 +1,4 @@
-//! What the nodes report in their NodeReports, in particular about the objects that they do not enforce.
+//! Reads the NodeReports, in which each node says what it enforces, and lists the objects that are stored but not enforced.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,7 +17,8 @@ use serde_json::Value;
 use crate::object;
 use crate::output::first_names;
 
-/// A [`NodeReportStatus`] that accepts the states of newer nodes. Its own fields hide those with a closed enum.
+/// A `NodeReportStatus` that also accepts the unknown states of newer nodes. The fields with a state are declared again here with an
+/// `OpenEnum`, and `Deref` gives access to all others.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Report {
@@ -30,7 +31,7 @@ pub(crate) struct Report {
     pub(super) rest: NodeReportStatus,
 }
 
-/// The same for a part of the report.
+/// A part of a report whose `state` can be unknown to this version. `Deref` gives access to its other fields.
 #[derive(Deserialize)]
 pub(crate) struct WithOpenState<Part, State> {
     #[serde(default = "OpenEnum::default")]
@@ -53,7 +54,8 @@ impl Report {
         object::items(list).iter().map(Report::read).collect()
     }
 
-    /// Whether the node does not support the feature level of the cluster. Released nodes report that in the same way.
+    /// Whether the node does not support the feature level of the cluster. Such a node refuses the ClusterInformation, also in earlier
+    /// releases.
     pub(super) fn is_too_old(&self) -> bool {
         self.refusals.iter().any(|refusal| refusal.kind == Kind::ClusterInformation.name())
     }
@@ -101,7 +103,7 @@ pub(crate) struct NotEnforced {
 }
 
 impl NotEnforced {
-    /// The node of this endpoint is not a member, so no node reports the endpoint.
+    /// The entry for an endpoint whose node is not a member, so that no node reports it.
     pub(crate) fn without_member(object: String, endpoint: &Value) -> NotEnforced {
         let node = node_of(endpoint);
 
@@ -113,7 +115,7 @@ impl NotEnforced {
         }
     }
 
-    /// Why the node does not enforce the object, if this is about them.
+    /// The reason, if this entry is about the given object on the given node.
     pub(crate) fn reason_for(&self, object: &str, node: &str) -> Option<&str> {
         (self.object == object && self.node == node).then_some(&self.reason)
     }
@@ -125,7 +127,7 @@ impl fmt::Display for NotEnforced {
     }
 }
 
-/// Nodes that a line names before it counts the others.
+/// How many nodes a line names. It only counts the others.
 const NODES_MAX: usize = 3;
 
 /// One line for each object and reason, with the nodes.
@@ -143,6 +145,7 @@ pub(crate) fn lines(found: &[NotEnforced], status: &ClusterStatus) -> Vec<Messag
             return line.into();
         }
 
+        // For a host that is no member, a terminal also shows how to let it join or how to remove its rules.
         let not_returned = status.not_returned.iter().find(|host| host.name == *node);
         let command = format!("appliance token create --node-name {node}");
         let token = match not_returned.map(|host| &host.restricted).or(status.was_restricted.get(node)) {

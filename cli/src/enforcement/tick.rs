@@ -1,4 +1,5 @@
-//! Asks the node whether a stored change is in force, and notes in the outcome of the command if it is not.
+//! Checks after a write whether the hosts enforce it. If they do not, the outcome of the command gets the reason, and its result is shown
+//! without the *tick* (✓).
 //!
 //! For a person, the command waits a moment for the hosts. A script never waits, and asks only if the node has said in its last response
 //! that it knows of a problem, such as a host that is down.
@@ -20,16 +21,17 @@ const TIME_LIMIT: Duration = Duration::from_secs(if cfg!(debug_assertions) { 20 
 const POLL_MIN: Duration = Duration::from_millis(10);
 const POLL_MAX: Duration = Duration::from_millis(250);
 
-/// Checks the changes that the command has stored. If it has none, it may repeat an earlier command, so all changes count.
+/// Checks the changes that the command has stored. A command that has stored none may repeat an earlier one, so then all changes count.
 pub(crate) async fn check_command(client: &Client) {
     check(client, of_command(client)).await;
 }
 
-/// Notes only which of the hosts that the command concerns cannot save their rules.
+/// Only notes which of the hosts that the command concerns cannot save their rules for the next boot.
 pub(super) async fn check_saves(client: &Client) {
     let _ = ask_and_note(client, of_command(client)).await;
 }
 
+/// The query for the revisions that the command has written. If they are unknown, the query covers all changes.
 pub(super) fn of_command(client: &Client) -> EnforcementQuery {
     let stored = client.outcome().record().stored.clone();
     match stored {
@@ -48,7 +50,7 @@ fn between(first: u64, last: u64) -> EnforcementQuery {
 }
 
 async fn check(client: &Client, query: EnforcementQuery) {
-    // An older node cannot tell.
+    // An older node cannot tell which hosts enforce a change.
     let Some(has_silent_hosts) = client.has_silent_hosts() else { return };
     let is_for_person = client.outcome().record().is_for_person;
     if !is_for_person && !has_silent_hosts {
@@ -61,7 +63,7 @@ async fn check(client: &Client, query: EnforcementQuery) {
     client.outcome().record().missing = not_in_force;
 }
 
-/// Repeats the request while a host may follow soon. `None` if the changes are in force.
+/// Repeats the query while a lagging host may catch up soon, at most for `TIME_LIMIT`. Returns `None` if the changes are in force.
 async fn poll(
     mut query: EnforcementQuery,
     mut ask: impl AsyncFnMut(EnforcementQuery) -> Result<Enforcement, ClientError>,
@@ -70,7 +72,7 @@ async fn poll(
     let mut last = None;
     let polling = async {
         while let Ok(response) = ask(query).await {
-            // In a stream of other changes, a host would never have the newest one.
+            // Keep asking for the same revision. While other changes keep arriving, a host would never have the newest one.
             query.revision = Some(response.revision);
 
             if !last.insert(response).lagging.iter().any(|host| host.cause.may_end_soon()) {

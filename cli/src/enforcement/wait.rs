@@ -40,7 +40,8 @@ enum Progress {
     TooOld(Vec<Behind>),
 }
 
-/// Ends a command that writes, with the check for its [`tick`].
+/// Checks, at the end of a command that writes, whether the hosts enforce the change. Without `--wait`, only the short check of `tick`
+/// runs.
 ///
 /// With `--wait`, waits until every member enforces `revision`. The error names the members that do not, or the
 /// `written` objects that a member does not enforce.
@@ -133,13 +134,14 @@ async fn wait(
     }
 }
 
-/// A member in the progress line.
+/// The name of a member for the progress line, with a remark if it is not connected.
 fn awaited(name: &str, reports: &[Report]) -> String {
     let is_connected = reports.iter().any(|report| report.node == name && report.disconnected.is_none());
     if is_connected { name.to_owned() } else { format!("{name} (not answering)") }
 }
 
-/// The members without a connection that lack no change which can affect them. There are none if the node cannot tell.
+/// The disconnected members that the wait can ignore, because no change that they lack affects them. The set is empty if the node cannot
+/// tell.
 async fn unaffected<'a>(
     client: &Client,
     members: &'a [MemberStatus],
@@ -191,7 +193,8 @@ async fn check_written(
     not_enforced_error(&problems)
 }
 
-/// Fails if a rule of the command needs a module that a kernel lacks. Only the node knows which objects such a command has written.
+/// Fails if a rule of the command needs a module that a kernel lacks. This asks the node, because only the node knows which objects a
+/// command such as `allow` has written.
 async fn check_modules(client: &Client, reports: &[Report]) -> Result<(), CommandError> {
     if reports.iter().all(|report| report.missing_modules.is_empty()) {
         return Ok(());
@@ -236,13 +239,14 @@ pub(crate) async fn deletion_revision(
     Err(ClientError::ConnectionLost("the watch ended before the deletion event".to_string()))
 }
 
+/// Decides from the reports whether all members enforce `revision`, and gives a reason for each member that does not.
 fn progress(
     members: &[MemberStatus],
     reports: &[Report],
     unaffected: &BTreeSet<&str>,
     revision: u64,
 ) -> Progress {
-    // A node without a connection cannot withdraw what it has reported.
+    // A node without a connection cannot withdraw what it has reported, so only connected nodes can mark a member as contested.
     let current = reports.iter().filter(|report| report.disconnected.is_none());
     let contested: BTreeSet<&String> = current.flat_map(|report| &report.contested_members).collect();
 

@@ -41,6 +41,7 @@ const SECRET_BYTES_MAX: u64 = 64 * 1_024;
 
 const CTRL_C: u8 = 3;
 
+/// The value of `Environment::context_timeout`, except in tests.
 const CONTEXT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The variables that name a node.
@@ -67,7 +68,7 @@ pub(crate) struct Environment {
     pub(crate) offline: Offline,
     /// The time at which the command started.
     pub(crate) now: time::OffsetDateTime,
-    /// Time limit for what a view only adds to its result, such as the count of denied packets.
+    /// Time limit for the requests that only add detail to a view, such as the count of denied packets.
     pub(crate) context_timeout: Duration,
     /// Standard input is a terminal, so the command can ask questions.
     pub(crate) interactive: bool,
@@ -84,14 +85,14 @@ pub(crate) struct Environment {
     variables: EnvironmentVariables,
     flags: ConnectionFlags,
     pub(crate) reason: Option<String>,
-    /// The reason for writes without the PolicyTests.
+    /// The reason from `--skip-tests`, with which a write may break a PolicyTest.
     pub(crate) skip_tests: Option<String>,
     /// The command changes something.
     changes: bool,
     can_close_ssh: bool,
     /// The command has `--allow`, so its preview can advise that flag.
     pub(crate) has_allow_flag: bool,
-    /// The SSH connections of the host can count as those of the operator.
+    /// Whether the open SSH connections of the host may count as those of the operator, if this process cannot name its own session.
     counts_logins: bool,
     /// A node of another version causes a warning.
     checks_version: bool,
@@ -227,6 +228,7 @@ impl Environment {
             read.map_err(|error| format!("cannot read standard input: {error}"))?;
             return Ok(text::decode(&bytes).map_err(|error| format!("standard input: {error}"))?);
         }
+
         let failed = |error| format!("cannot set up the terminal: {error}");
         let normal = tcgetattr(io::stdin()).map_err(failed)?;
         let mut hidden = normal.clone();
@@ -234,6 +236,7 @@ impl Environment {
         hidden.local_modes.remove(LocalModes::ECHO | LocalModes::ISIG);
         hidden.special_codes[SpecialCodeIndex::VEOL] = CTRL_C;
         tcsetattr(io::stdin(), OptionalActions::Now, &hidden).map_err(failed)?;
+
         self.console.err(prompt);
         let typed = self.stdin.fill_buf().map(<[u8]>::to_vec).unwrap_or_default();
         tcsetattr(io::stdin(), OptionalActions::Flush, &normal).map_err(failed)?;
@@ -293,7 +296,7 @@ impl Environment {
         Ok(client)
     }
 
-    /// How the operator has logged in, for a command that has no node to tell.
+    /// Describes the operator's SSH sessions, for a command that works without a running node.
     pub(crate) fn logins(&self) -> Logins {
         let named = (self.ssh_connection)().and_then(|text| text.parse().ok());
         let login_ports = if self.counts_logins { session::login_ports() } else { BTreeSet::new() };
@@ -319,8 +322,10 @@ impl Environment {
     }
 }
 
-/// The connection of a password guesser must not keep a program from blocking it. In a container, a job of cron that loads a list
-/// differs from an operator only by its lack of a terminal.
+/// Whether the command may treat the open SSH connections of the host as the operator's, so that a lock-out check protects them.
+///
+/// A program such as fail2ban (`--by`) must not: the connection of a password guesser would keep it from blocking that address. The same
+/// holds for a cron job that loads a list. In a container, such a job differs from an operator only by its lack of a terminal.
 fn counts_logins(args: &Args) -> bool {
     match &args.command {
         Some(Command::Block(block)) => {

@@ -1,4 +1,4 @@
-//! Functions that work on files of the store or on the kernel, without a running node.
+//! The functions with which commands such as `snapshot restore` work on the files of the store or on the kernel, without a running node.
 //!
 //! The binary passes them in, so that this crate does not depend on the store.
 
@@ -19,7 +19,7 @@ type Restoration = (Restored, Option<Message>);
 /// The arguments are the data directory and the request. The result is the node name.
 type Join = fn(&dyn Permit, Option<String>, &Switch) -> Result<String, String>;
 
-/// The functions. Their errors are only printed.
+/// The table of these functions. Their errors are plain text, because `ctl` only prints them.
 #[derive(Clone, Copy, Debug)]
 pub struct Offline {
     /// Verifies a whole snapshot file.
@@ -32,8 +32,8 @@ pub struct Offline {
     pub restore: fn(&dyn Permit, RestoreArgs) -> Result<Restoration, String>,
     /// Writes a reseed request into the data directory of a stopped node. Returns the message for the operator.
     pub reseed: fn(&Path) -> Result<String, String>,
-    /// Joins a cluster with a data directory that has no member; `None` for that of the settings. Returns the node name. It must
-    /// be called outside of a runtime.
+    /// Joins a cluster with a data directory that has no member yet, and returns the node name. Without a directory, it uses the one in the
+    /// settings. It must be called outside of a runtime.
     pub join: Join,
     /// Tries the kernel modules that the rules use. The error says why nft does not work.
     pub try_modules: fn() -> Result<Vec<TriedModule>, String>,
@@ -45,7 +45,7 @@ pub struct Offline {
 pub enum StoppedChange {
     /// `join`.
     Join {
-        /// `None` for that of the settings.
+        /// The data directory; `None` for the one in the settings.
         data_dir: Option<String>,
         /// The request.
         request: Switch,

@@ -1,4 +1,5 @@
-//! Finds the SSH session in which `ctl` runs, from the variables of this process and its ancestors.
+//! Finds the SSH session in which `ctl` runs, from the environment variables of this process and its ancestors. The checks against a
+//! lock-out need to know that session.
 
 use std::collections::BTreeSet;
 use std::os::unix::process::parent_id;
@@ -21,13 +22,13 @@ const MULTIPLEXERS: [&str; 3] = ["TMUX", "STY", "ZELLIJ"];
 /// Programs that run commands without an operator, also if they were started in an SSH session.
 const SCHEDULERS: [&str; 5] = ["cron", "crond", "anacron", "atd", "fail2ban-server"];
 
-/// The SSH connection of this process, or else of its next ancestor that has one: `sudo` removes the variable.
+/// The value of `SSH_CONNECTION` in this process, or else in its nearest ancestor that has one, because `sudo` removes the variable.
 pub fn ssh_connection() -> Option<String> {
     inherited(SSH_CONNECTION)
 }
 
-/// The SSH ports whose connections count as the operator's, because this process cannot name its own: in an old shell of tmux, and
-/// through `podman exec`. Empty for all other callers, because a password guesser has a connection too.
+/// The SSH ports all of whose connections count as the operator's. This is the fallback for a process that cannot name its own session: in
+/// an old shell of tmux, or through `podman exec`. The set is empty for all other callers, because a password guesser has a connection too.
 pub(crate) fn login_ports() -> BTreeSet<u16> {
     let named: Option<TcpConnection> = ssh_connection().and_then(|text| text.parse().ok());
     let is_detached = match named {
@@ -40,7 +41,8 @@ pub(crate) fn login_ports() -> BTreeSet<u16> {
     ssh::in_use(named.map(|named| named.local.port()))
 }
 
-/// The ports of the programs whose tun devices carry the `named` session, or the connections to the [`login_ports`].
+/// If the operator's sessions run through tun devices, as with a VPN: the ports of the programs behind these devices, as text. The sessions
+/// are the `named` one, and the connections to the `login_ports`.
 pub(crate) fn tun_ports(named: Option<TcpConnection>, login_ports: &BTreeSet<u16>) -> Option<String> {
     let mut sessions = Vec::from_iter(named);
     sessions.extend(connections_to(login_ports));
@@ -64,7 +66,7 @@ pub(crate) fn connections_to(ports: &BTreeSet<u16>) -> Vec<TcpConnection> {
     open.into_iter().filter(|login| ports.contains(&login.local.port()) && !login.is_internal()).collect()
 }
 
-/// A parent outside of the PID namespace has the id 0.
+/// Whether this process runs in a container. After `podman exec`, its parent is outside of the PID namespace, and so has the id 0.
 pub(crate) fn is_in_container() -> bool {
     parent_id() == 0 || variable(std::process::id(), "container").is_some()
 }
@@ -91,7 +93,7 @@ fn ancestry() -> impl Iterator<Item = u32> {
 }
 
 fn parent(process: u32) -> Option<u32> {
-    // PID (NAME) STATE PARENT … The name can contain blanks and parentheses.
+    // The format is `PID (NAME) STATE PARENT …`, and the name can contain blanks and parentheses.
     let status = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
     status.rsplit_once(')')?.1.split_whitespace().nth(1)?.parse().ok().filter(|parent| *parent > 0)
 }

@@ -10,7 +10,7 @@ use crate::console::Screens;
 use crate::console::pager::Pager;
 use crate::views::screen::{Screen, UNLIMITED};
 
-/// Chooses the form where no flag does.
+/// The variable that chooses between `pretty` and `plain` output if no flag does.
 const FORM_VARIABLE: &str = "APPLIANCE_OUTPUT";
 
 /// The first of these that is set names the pager.
@@ -77,6 +77,7 @@ pub(crate) fn pager() -> Option<Pager> {
     Some(Pager { command, rows: rows()?, has_less_options: variable("LESS").is_some() })
 }
 
+/// Detects the width of a stream, and whether it can show colours and Unicode.
 pub(crate) fn screen(stream: impl AsFd + IsTerminal) -> Screen {
     let of_window = tcgetwinsize(&stream).ok().map(|size| usize::from(size.ws_col));
     let of_variable = || variable("COLUMNS")?.parse::<usize>().ok().filter(|width| *width > 0);

@@ -1,8 +1,7 @@
 //! Messages about invalid fields, in calicoctl's wording: `error with field NAME = 'VALUE' (REASON)`.
 //!
-//! They come from a node or from the offline validation. NAME is calicoctl's Go name for the
-//! few fields that scripts look for, otherwise the JSON path. A Go name inside a list is followed by the path, because
-//! "Port" alone does not say which rule is wrong.
+//! The errors come from a node or from the offline validation. NAME is the JSON path of the field, except for the few fields that scripts
+//! look for by calicoctl's Go name. Inside a list, the message also has the path, because "Port" alone does not say which rule is wrong.
 
 use appliance_resources::{FieldError, InvalidField, Message};
 
@@ -19,10 +18,10 @@ const GO_NAMES: [(&str, &str); 6] = [
 /// The start of all these messages.
 const PREFIX: &str = "error with ";
 
-/// Kubernetes gives no reason for a duplicate value.
+/// The reason that is shown for a duplicate value, for which Kubernetes gives none.
 const REPEATED: &str = "value already present";
 
-/// An error of the offline validation.
+/// Converts an error of the offline validation to the form that a node sends.
 pub(crate) fn offline(error: &FieldError) -> InvalidField {
     let value = error.value.as_ref().filter(|value| !value.is_null()).map(FieldError::value_text);
     InvalidField {
@@ -59,7 +58,7 @@ fn describe_one(field: &InvalidField) -> Message {
     Message::from(format!("{name}{value} (")).then(reason).then(format!("){location}"))
 }
 
-/// The name of the field, and its path if the name alone is ambiguous.
+/// The name of the field, and a suffix such as ` at spec.ingress[0].source.ports`. The suffix is empty unless the name is ambiguous.
 fn name(field: &InvalidField) -> (String, String) {
     if let Some(name) = field.path.strip_prefix("metadata.").filter(|name| !name.contains(['.', '['])) {
         return (format!("Metadata.{}", capitalised(name)), String::new());

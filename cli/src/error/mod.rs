@@ -1,7 +1,8 @@
-//! Errors of requests. [`cause`] turns them into calicoctl's wording, which scripts match.
+//! The errors of requests to a node, and their translation into calicoctl's wording, which scripts match.
 //!
-//! [`refusal`](mod@refusal) says why a node has refused an object, [`invalid_field`] words the error of one field, and [`origin`] adds the place
-//! in the user's file. [`plain_refusal`] is for the commands that need no manifest, and [`released`] for a node that sends no facts.
+//! `refusal` says why a node has refused an object, `invalid_field` words the error of one field, and `origin` adds the place in the user's
+//! file. `plain_refusal` words the errors of commands that need no manifest, such as `block`. `released` derives the cause of an error from
+//! the message of an older node, which sends no typed cause.
 
 pub(crate) mod invalid_field;
 pub(crate) mod origin;
@@ -23,7 +24,7 @@ use serde_json::Value;
 use crate::error::refusal::Refusal;
 use crate::object;
 
-/// A node whose start has failed leaves the reason beside its socket.
+/// The end of the error about a missing socket. A node whose start has failed leaves the reason in a file beside its socket.
 fn why_missing(socket: &Path) -> String {
     match fs::read_to_string(socket.with_file_name(START_ERROR_FILE)) {
         Ok(reason) => format!(", because the last start of the node has failed: {}", printable(&reason)),
@@ -120,7 +121,7 @@ impl ClientError {
         if let ClientError::Api(api) = self { api.cause } else { FailureCause::Other }
     }
 
-    /// Whether a list has failed because the node is older than its kind.
+    /// Whether listing a kind has failed because the node is too old to know that kind.
     pub(crate) fn is_unknown_kind(&self, kind: Kind) -> bool {
         kind == Kind::ClusterAccess && matches!(self, ClientError::Api(error) if error.code == 404)
     }
@@ -155,7 +156,7 @@ impl ClientError {
     }
 }
 
-/// Reads the body of an error. Of another format, such as that of a proxy, only the message is kept.
+/// Reads the body of an error response. If it is no `Status`, for example because a proxy has sent it, only its message is kept.
 pub(crate) fn read_status(body: &Value) -> Status {
     Status::deserialize(body)
         .unwrap_or_else(|_| Status { message: object::text(body, "/message"), ..Status::default() })
@@ -166,7 +167,7 @@ pub(crate) fn cause(operation: &str, target: &ResourceKey, error: &ClientError) 
     refusal(operation, target, error).calicoctl_wording()
 }
 
-/// The same with the paths of invalid fields.
+/// Describes an error about `target`. Unlike `cause`, the result keeps the paths of invalid fields.
 pub(crate) fn refusal(operation: &str, target: &ResourceKey, error: &ClientError) -> Refusal {
     let ClientError::Api(api) = error else { return error.message().into() };
     let after = |start: &str| Message::from(start).then(&api.message);
@@ -202,7 +203,7 @@ pub(crate) fn refusal(operation: &str, target: &ResourceKey, error: &ClientError
     Refusal { cause: api.cause, why: api.why.clone(), ..text.into() }
 }
 
-/// calicoctl has a longer message for the profile that every cluster has.
+/// The error for an object that exists already. calicoctl has a longer message for the profile that every cluster has.
 fn already_exists(target: &ResourceKey) -> Refusal {
     match (target.kind, target.name.as_str()) {
         (Kind::Profile, name @ "projectcalico-default-allow") => format!(
@@ -213,7 +214,7 @@ fn already_exists(target: &ResourceKey) -> Refusal {
     }
 }
 
-/// The same for commands that calicoctl does not have: without the `<nil>` that ends some of its messages.
+/// Like `cause`, for the commands that calicoctl does not have. It omits the `<nil>` that ends some messages of calicoctl.
 pub(crate) fn own_cause(operation: &str, target: &ResourceKey, error: &ClientError) -> Message {
     refusal(operation, target, error).text
 }

@@ -1,4 +1,4 @@
-//! Where an object is written in a file. Adds the file, the line and the field to errors and warnings about the object.
+//! Remembers where each object of a manifest is written, and adds that file, line and field to the errors and warnings about it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ impl Origin {
         Message::join(refusal.fields.iter().map(line), "\n  ")
     }
 
-    /// The same lines without the causes. They follow a message of calicoctl, which scripts match.
+    /// The positions of `lines` without their causes. They are printed after a message of calicoctl, which scripts match.
     pub(crate) fn places(&self, refusal: &Refusal) -> String {
         if refusal.fields.is_empty() {
             return self.stale_version(refusal).unwrap_or_else(|| self.place(""));
@@ -93,7 +93,7 @@ impl Origins {
         self.0.insert(origin.target.to_string(), origin)
     }
 
-    /// Adds to a warning of a node the position of the first of its objects that is in a file.
+    /// Appends a file and a line to a warning of a node. The position is that of the first object in the warning that comes from a file.
     pub(crate) fn locate(&self, warning: Message) -> Message {
         match warning.parts().iter().find_map(|part| Some((self.0.get(&part.object)?, part.field.clone()))) {
             Some((origin, field)) => origin.warning(warning, &field),

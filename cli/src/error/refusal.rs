@@ -1,4 +1,6 @@
-//! Why an object is refused. Invalid fields keep their paths, so that a message can name their lines.
+//! The reason why a node or the offline validation has refused an object, in calicoctl's wording.
+//!
+//! Invalid fields keep their paths, so that `origin` can find their lines in the user's file.
 
 use appliance_resources::{FailureCause, FieldErrors, InvalidField, Message, ResourceKey};
 
@@ -16,7 +18,7 @@ pub(crate) struct Refusal {
     pub(crate) why: Message,
     /// Empty if the error concerns the whole object.
     pub(crate) fields: Vec<InvalidField>,
-    /// Whether calicoctl prints a missing inner error after the text.
+    /// Whether calicoctl ends this text with ` with error: <nil>`, which is how Go prints a missing inner error.
     pub(crate) ends_with_nil: bool,
 }
 
@@ -41,7 +43,7 @@ impl Refusal {
         Refusal { cause: FailureCause::StaleVersion, ..format!("update conflict: {target}{details}").into() }
     }
 
-    /// calicoctl shows only the last part of the path.
+    /// The error for a field that the kind does not have. Like calicoctl, it shows only the last part of the path.
     pub(crate) fn unknown_field(path: &str) -> Refusal {
         let name = path.rsplit('.').next().unwrap_or(path);
         Refusal { cause: FailureCause::UnknownField, ..format!("{UNKNOWN_FIELD}{name}").into() }

@@ -1,6 +1,6 @@
-//! Finds the facts about an error of a node up to 0.5.0, which sends only the `Status` of Kubernetes.
+//! Derives a typed `Failure` from the error message of a node up to 0.5.0, which sends only the `Status` of Kubernetes.
 //!
-//! Retries and the wording of calicoctl depend on these facts. The texts of a release never change, so it is safe to read them.
+//! Retries and the wording of calicoctl depend on the typed cause. The texts of a release never change, so it is safe to parse them.
 
 use appliance_resources::{
     Failure, FailureCause, FieldError, InvalidField, Message, Status, StatusCause, StatusDetails,
