@@ -1,17 +1,18 @@
-//! The certificate authority, as `ca status` shows it in a pipe and on a terminal.
+//! What `ca status` says about the certificate authority and its rotation, both in a pipe and on a terminal.
 
 use appliance_protocol::ca::{CaCertificate, CaStatus};
 
 /// Length of a fingerprint in the table. `-o json` has the whole one.
 const FINGERPRINT_CHARS: usize = 16;
 
-/// The fingerprint, the state and the end of a certificate.
+/// The cells for one certificate: its shortened fingerprint, its state and its expiry time.
 pub(crate) fn row(CaCertificate { sha256, not_after, state }: &CaCertificate) -> [String; 3] {
     let fingerprint = sha256.iter().flat_map(|hash| hash.chars()).take(FINGERPRINT_CHARS).collect();
     [fingerprint, state.clone(), not_after.clone().unwrap_or_default()]
 }
 
-/// Whether the old authority is still trusted. The node reports "stable" although the operator must still finish the rotation.
+/// Whether the old authority is still trusted, so that the operator must finish the rotation. The phase does not tell, because the node
+/// already reports "stable".
 pub(crate) fn is_unfinished(status: &CaStatus) -> bool {
     status.certificates.iter().any(|certificate| certificate.state == "previous")
 }

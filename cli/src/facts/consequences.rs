@@ -1,4 +1,6 @@
-//! The rows of a plan as sentences, for the places that have no room for its tables: standard error, and the end of a trial.
+//! Describes what a change opens and closes in sentences, such as "on db1, this change closes 5432/tcp for 10.0.0.0/8".
+//!
+//! The sentences replace the tables of a plan where there is no room for them: on standard error, and at the end of a trial.
 
 use appliance_analysis::access::{ChangedRow, Way};
 use appliance_protocol::queries::plan::Plan;
@@ -10,7 +12,7 @@ use super::plan::{client, is_implied, is_rest};
 /// Upper limit for the sentences of one kind.
 const SENTENCES_MAX: usize = 8;
 
-/// What a change closes, and then what it opens.
+/// The warnings about what a change closes, followed by those about what it opens.
 pub(crate) fn warnings(plan: &Plan) -> Vec<CommandWarning> {
     let mut closed = Vec::new();
     let mut opened = Vec::new();
@@ -33,6 +35,7 @@ pub(crate) fn warnings(plan: &Plan) -> Vec<CommandWarning> {
 
     let closed = shortened(closed, |count| format!("this change closes {count} more services"));
     let opened = shortened(opened, |count| format!("this change opens {count} more services"));
+
     let mut warnings = Vec::from_iter(closed.into_iter().map(|text| (WarningReason::ClosesMore, text)));
     warnings.extend(opened.into_iter().map(|text| (WarningReason::OpensMore, text)));
     if !plan.has_all_rows() {
@@ -42,7 +45,7 @@ pub(crate) fn warnings(plan: &Plan) -> Vec<CommandWarning> {
     warnings.into_iter().map(|(reason, text)| CommandWarning::new(reason, text)).collect()
 }
 
-/// What is in force after a trial with this plan has reverted. What is open again comes last, where a reader looks.
+/// Describes what is in force after a trial with this plan has reverted. The services that are open again come last, where a reader looks.
 pub(crate) fn in_force_again(plan: &Plan) -> Vec<String> {
     let mut closed = Vec::new();
     let mut open = Vec::new();
@@ -64,7 +67,8 @@ pub(crate) fn in_force_again(plan: &Plan) -> Vec<String> {
     lines
 }
 
-/// Each row with the names of its hosts. Those with real clients or a program come first, so that no limit hides them.
+/// The rows of the plan, each with the names of its hosts. Rows that cut off real clients or have a listening program come first, so that
+/// no limit hides them.
 fn rows(plan: &Plan) -> Vec<(String, &ChangedRow)> {
     let mut rows = Vec::new();
     for group in &plan.change.groups {
@@ -90,6 +94,7 @@ fn preposition(row: &ChangedRow) -> &'static str {
     if row.target.way == Way::Outgoing { "to" } else { "for" }
 }
 
+/// Keeps at most `SENTENCES_MAX` sentences. If some are dropped, the last sentence is `about_rest` with their number.
 fn shortened(mut sentences: Vec<String>, about_rest: impl Fn(usize) -> String) -> Vec<String> {
     if sentences.len() > SENTENCES_MAX {
         let omitted = sentences.split_off(SENTENCES_MAX - 1);

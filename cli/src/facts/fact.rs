@@ -1,4 +1,4 @@
-//! One statement about a host or the cluster, such as `Blocked: nothing`.
+//! A *fact* is one line with a title in `status` or in the preview of `protect`, such as `Blocked: nothing`.
 
 use appliance_resources::Message;
 
@@ -68,7 +68,7 @@ impl Fact {
 }
 
 impl FactKind {
-    /// Scripts read these titles from a pipe.
+    /// The title before the colon. Scripts read these titles from a pipe, so they must not change.
     pub(crate) fn title(&self) -> String {
         let title = match self {
             FactKind::ListeningOpen => "Listening, open",

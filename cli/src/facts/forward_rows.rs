@@ -1,7 +1,7 @@
-//! Finds the rows of the table of ports in which a port forward stands.
+//! Matches the rules of `port-forward` to the rows of a host's access table, so that `port_rows` can show each forward in its rows.
 //!
-//! A row names the rule that decides, which can be an `allow` beside the forward. So the forward is recognised by its ports, its address
-//! and its target.
+//! A row names only the rule that decides, which can be an `allow` beside the forward. So a forward is recognised by its ports, its address
+//! and its target instead.
 
 use appliance_analysis::access::{AccessRow, Ports, Translation};
 use appliance_analysis::exposure::RuleExposure;
@@ -13,16 +13,17 @@ pub(super) fn is_forward(listed: &RuleExposure) -> bool {
     listed.forwards_to.is_some() || admission::nat_name(&listed.policy.name).is_some()
 }
 
-/// Whether the rule of a forward is that of `port-forward any`. Each other forward has a protocol.
+/// Whether a forward comes from `port-forward any`, which forwards a whole address. Only its rule has no protocol.
 pub(super) fn is_whole_address(listed: &RuleExposure) -> bool {
     listed.rule.protocol.is_none()
 }
 
-/// Whether the forward of this rule translates some connections of a row. An older node does not name the target.
+/// Whether the forward of this rule translates some connections of a row. An older node does not name the target, so then any target
+/// matches.
 pub(super) fn translates_in(listed: &RuleExposure, row: &AccessRow) -> bool {
     let is_target = |found: Translation| {
         listed.forwards_to.is_none_or(|target| {
-            // A row does not name a port that stays.
+            // The translation in a row has no port if the forward keeps the port.
             let keeps_port =
                 |port| listed.rule.protocol.is_some_and(|own| row.target.ports.contains(own.number(), port));
 
@@ -36,7 +37,7 @@ pub(super) fn translates_in(listed: &RuleExposure, row: &AccessRow) -> bool {
     translations.any(is_target) && has_port_of(&listed.rule, row) && is_at_address_of(&listed.rule, row)
 }
 
-/// Whether a row can include an address of the host that the rule names, or the rule names none.
+/// Whether a row can be about an address of the host to which the rule is limited. A rule without addresses matches each row.
 pub(super) fn is_at_address_of(rule: &Rule, row: &AccessRow) -> bool {
     let nets = &rule.destination.nets;
     let is_in_row = |text: &String| {

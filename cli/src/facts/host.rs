@@ -15,7 +15,7 @@ use super::fact::{Fact, FactKind};
 use super::reason::dropped;
 use super::service_lines::INTERFACES_MAX;
 
-/// What fits on one screen: rules for NAT, and hosts in one line.
+/// Upper limits for the NAT rules that are listed, and for the hosts in one line, so that the output fits on one screen.
 const NAT_RULES_MAX: usize = 15;
 const HOSTS_MAX: usize = 5;
 
@@ -38,7 +38,7 @@ pub(crate) fn summary(host: &HostExposure) -> &'static str {
     }
 }
 
-/// The problems, and the expired trial, which does not belong in the preview of the next `protect`.
+/// The `problems` of a host, and a message if its trial has expired. The preview of the next `protect` must not have that message.
 pub(crate) fn all_problems(host: &HostExposure) -> Vec<Message> {
     let mut problems = problems(host);
     if let Some(trial) = &host.expired_trial {
@@ -47,10 +47,12 @@ pub(crate) fn all_problems(host: &HostExposure) -> Vec<Message> {
     problems
 }
 
+/// What is wrong with a host: its alarms, its gaps, and the reasons why its rules may be out of date.
 pub(crate) fn problems(host: &HostExposure) -> Vec<Message> {
     let state = host.state();
 
-    // For older clients, `host.problems` repeats the alarms and most gaps without their parts.
+    // For older clients, `host.problems` repeats the alarms and most gaps as plain text. Prefer the original message, which has its
+    // commands as separate parts.
     let with_parts = |text: &String| {
         let mut known = state.gaps.iter().map(Gap::text).chain(host.alarms.iter().cloned());
         known.find(|known| known.to_string() == *text).unwrap_or_else(|| text.into())
@@ -97,7 +99,9 @@ pub(crate) fn labels(host: &HostExposure, omitted: &[&str]) -> Vec<String> {
     labels
 }
 
-/// What the host forwards, and what else in its network decides whether a rule works. `nat` has the rules to list.
+/// The facts about what the host forwards, and about anything else in its network that decides whether a rule works.
+///
+/// `nat` has the NAT rules to list. `limit` turns the length of a list on one screen into the length to print.
 pub(crate) fn network_facts(
     host: &HostExposure,
     nat: &[ListedNat],
@@ -156,7 +160,7 @@ pub(crate) fn network_facts(
     facts
 }
 
-/// The setting for connections without a rule for their port, and the paths that differ from it.
+/// The facts about forwarding: its default with the paths that differ from it, and the bridges of guests.
 fn forwarding_lines(forwarding: &Forwarding, limit: usize) -> Vec<Fact> {
     let mut lines = Vec::new();
     if forwarding.is_closed || !forwarding.paths.is_empty() {
@@ -168,7 +172,8 @@ fn forwarding_lines(forwarding: &Forwarding, limit: usize) -> Vec<Fact> {
     lines
 }
 
-/// The same setting as a note for people. If the view has named the setting already, only its exceptions are worth a note.
+/// The default for forwarded connections as a note for a terminal. If the view has shown that default already (`is_named`), there is a note
+/// only if the default has exceptions.
 pub(crate) fn forwarding_note(
     host: &HostExposure,
     is_named: bool,
@@ -194,6 +199,7 @@ fn forwarding_state(forwarding: &Forwarding, limit: usize) -> String {
     }
 }
 
+/// The paths between interfaces that differ from the default, at least in part.
 fn exceptions(forwarding: &Forwarding) -> BTreeSet<String> {
     let paths = forwarding.paths.iter().filter(|path| path.partly || path.is_open == forwarding.is_closed);
     paths.map(ToString::to_string).collect()

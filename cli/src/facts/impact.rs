@@ -1,4 +1,5 @@
-//! The sections of the impact of a change: verdicts, connections, flows and tests.
+//! Divides the response to `--impact` into sections of text: the verdicts that change, the open connections and recent flows that the
+//! change denies, and the tests that it breaks.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -71,12 +72,12 @@ fn recent_flows(status: &TrafficStatus) -> Section {
     Section { title: "Flows of the last hour that would be denied", summary, rows: flow_lines(status) }
 }
 
-/// The number of flows that a change denies. A viewer gets none of them.
+/// The number of recent flows that a change denies. It includes those that the response only counts, as it does all for the role `viewer`.
 pub(crate) fn flow_count(status: &TrafficStatus) -> usize {
     status.traffic.flows.len().saturating_add(status.traffic.more_flows)
 }
 
-/// The first of these flows: `web1: 9100/tcp from mon1 (10.0.0.4) to web1, last seen 5s ago`.
+/// One line for each of the first denied flows: `web1: 9100/tcp from mon1 (10.0.0.4) to web1, last seen 5s ago`.
 pub(crate) fn flow_lines(status: &TrafficStatus) -> Vec<String> {
     let mut lines = Vec::new();
     for flow in status.traffic.flows.iter().take(FLOWS_MAX) {
@@ -97,7 +98,8 @@ pub(crate) fn flow_lines(status: &TrafficStatus) -> Vec<String> {
     lines
 }
 
-/// The denied connections of each node, and the nodes without an answer. `yours` marks the sessions of the operator.
+/// The section with the denied connections of each node, and the nodes without an answer. `yours` is the word that marks the sessions of
+/// the operator.
 pub(crate) fn connections(title: &'static str, yours: &str, connections: &Connections) -> Section {
     let Connections { nodes, unknown, .. } = connections;
 
@@ -119,7 +121,7 @@ pub(crate) fn connections(title: &'static str, yours: &str, connections: &Connec
     Section { title, summary: Some(format!("{at_least}{total}")), rows }
 }
 
-/// `web1-eth0 ingress: tcp port 443 from 10.0.0.0/8`.
+/// One changed verdict as a line: `web1-eth0 ingress: tcp port 443 from 10.0.0.0/8`.
 fn describe(change: &VerdictChange) -> String {
     let way = match change.direction {
         PolicyType::Ingress => "ingress",

@@ -1,4 +1,4 @@
-//! The sections in which `import` describes its result and the next steps.
+//! The sections in which `import` describes its result and the next steps. `output::import` and `views::import` print them.
 
 use appliance_importer::ShellLine;
 use appliance_resources::Message;

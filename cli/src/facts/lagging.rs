@@ -1,4 +1,7 @@
-//! The hosts that lack a change, and what that means for their traffic. A terminal, a script and the page get the same sentences.
+//! Describes the hosts that do not enforce a stored change, and what that means for their traffic.
+//!
+//! An example is "db2 has not answered for 3 h. What is open there stays open until it returns." A terminal, a script and the web page get
+//! the same sentences.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +12,7 @@ use appliance_resources::name_list::{NAMED_MAX, first_names};
 
 use super::duration::duration;
 
-/// Why a command gets no tick.
+/// Why a change is not known to be in force on all hosts. The result of its command then gets no tick (✓).
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum NotInForce {
     /// These hosts lack the change of the command.
@@ -24,7 +27,7 @@ pub(crate) enum NotInForce {
     Unknown,
 }
 
-/// What a command does to traffic.
+/// Whether a command opens or closes traffic. `Both` also stands for a command whose effect is not known.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Intent {
     Opens,
@@ -42,6 +45,8 @@ impl Intent {
 
         match rule {
             _ if replaces || spec.instead_of.is_some() => Intent::Both,
+
+            // x
             Some(rule) if spec.allow.is_some() == rule.remove => Intent::Closes,
             Some(_) => Intent::Opens,
             None if spec.block.is_some() => Intent::Closes,
@@ -52,7 +57,7 @@ impl Intent {
 }
 
 impl NotInForce {
-    /// What follows the result of the command, such as `, on 1 of 2 hosts`.
+    /// The suffix for the result of the command, which says how many hosts enforce it: `, on 1 of 2 hosts`.
     pub(crate) fn share(&self) -> String {
         match self {
             NotInForce::Change(Enforcement { enforcing: 0, .. }) | NotInForce::Local => {
@@ -65,7 +70,7 @@ impl NotInForce {
         }
     }
 
-    /// One paragraph for each cause.
+    /// One paragraph for each cause of the lag, with its hosts and the consequence for their traffic.
     pub(crate) fn lines(&self, intent: Intent) -> Vec<String> {
         let (hosts, start, stays) = match self {
             NotInForce::Change(enforcement) => (&enforcement.lagging, "What", "stays"),
@@ -173,7 +178,7 @@ fn sentence(cause: LagCause, hosts: &[&LaggingHost]) -> String {
     }
 }
 
-/// How long the hosts lack the change.
+/// The end of a sentence, which says until when the hosts lack the change.
 fn end(cause: LagCause, hosts: usize) -> &'static str {
     match cause {
         LagCause::Silent if hosts == 1 => "until it returns",

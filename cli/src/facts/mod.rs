@@ -1,6 +1,15 @@
-//! The typed rows that both printers make from the responses of a node: `output` for a pipe, and `views` for a terminal.
+//! Turns the responses of a node into typed rows for the two printers: `output` for a pipe, and `views` for a terminal.
 //!
 //! A printer chooses its layout and its colours by the type of a row, and never by its words. Nothing here uses a printer.
+//!
+//! The files share these terms:
+//!
+//! * The *exposure* of a host is the node's description of its rules, its listening services and its forwarding.
+//! * The *access table* of a host has one row for each service, which says who reaches it. A *share* is the part of the clients in a row
+//!   that get the same decision.
+//! * A *plan* has the rows of the access tables that a change alters.
+//! * A *gap* is something that a host does not filter, or does not enforce as written.
+//! * A *guest* is a container or a virtual machine behind a bridge of the host, such as `docker0`.
 
 pub(crate) mod ca;
 pub(crate) mod consequences;

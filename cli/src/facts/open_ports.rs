@@ -1,5 +1,5 @@
-//! The two cells that sum up the table of a host in a list of hosts: its ports that are open to anyone, and those open to some.
-//! Also the note about the cluster's own ports, which those cells leave out.
+//! Sums up the open ports of a host in two cells, for the lists of hosts in `status --all` and on the web page: the ports that are open to
+//! anyone, and those open to some clients. The cells leave out the cluster's own ports, for which `open_cluster_ports` has a note.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use appliance_resources::rule::interface;
 use super::fact::{Fact, FactKind};
 use super::port_rows::{NOT_KNOWN, PortState, doubts, incoming, is_complete, is_of_cluster, numbers_text};
 
-/// The ports in one cell, unless the view is wide.
+/// Upper limit for the ports in one cell, unless the view is wide.
 pub(crate) const PORTS_MAX: usize = 6;
 
 /// The open ports on which something listens, without those of the cluster.
@@ -57,7 +57,7 @@ impl OpenPorts {
     }
 }
 
-/// TCP goes without saying.
+/// The ports of a row, with their protocol unless it is TCP: `443` or `53/udp`.
 fn name(row: &AccessRow) -> String {
     match row.target.ports {
         Ports::Range { protocol: TCP, first, last } => numbers_text(first, last),
@@ -65,7 +65,7 @@ fn name(row: &AccessRow) -> String {
     }
 }
 
-/// The interfaces of the clients, if all of them arrive at known ones.
+/// A suffix such as ` on eth1` if all clients arrive at known interfaces, and otherwise an empty text.
 fn place(Peers(clients): &Peers) -> String {
     let interfaces: BTreeSet<&str> = clients.iter().flat_map(|part| &part.on).map(String::as_str).collect();
     if interfaces.contains(interface::ANY) || clients.iter().any(|part| part.on.is_empty()) {

@@ -1,4 +1,7 @@
-//! The plan of a change in words, which the terminal and the web page both show.
+//! Turns a plan, which says what a change opens and closes, into tables of text for the terminal and the web page.
+//!
+//! A table has one row for each service whose clients change. A *loser* is a client that has used the service, and loses its access. The
+//! short form cuts long lists, and the wide form (`-o wide`) has everything.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -12,12 +15,12 @@ use appliance_resources::packet::always_open::DHCP;
 use appliance_resources::packet::{IGMP, UDP};
 use serde::{Deserialize, Serialize};
 
-/// Clients in one cell, rows in one table, and services in the line `Unchanged`. The wide form has all.
+/// Upper limits in the short form: for the clients in one cell, the rows in one table, and the services in the line `Unchanged`.
 const LOSERS_MAX: usize = 3;
 const ROWS_MAX: usize = 40;
 const UNCHANGED_MAX: usize = 12;
 
-/// What a change does on hosts with equal rows.
+/// What a change does on a group of hosts that all have the same rows.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct PlanTable {
     #[serde(skip)]
@@ -30,6 +33,7 @@ pub(crate) struct PlanTable {
     pub(crate) unknown: Vec<String>,
 }
 
+/// One service: who reaches it `now` and `afterwards`, and which real clients it `loses`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct PlanRow {
     pub(crate) sign: Sign,
@@ -52,13 +56,13 @@ pub(crate) enum Sign {
     Changes,
 }
 
-/// How much the words leave out.
+/// Chooses between the short and the wide form of each text.
 #[derive(Clone, Copy)]
 struct Wording {
     is_wide: bool,
 }
 
-/// There is no table if the change opens and closes nothing.
+/// One table for each group of hosts, and one for the losers that fit no row. There is no table if the change opens and closes nothing.
 pub(crate) fn tables(plan: &Plan, is_wide: bool) -> Vec<PlanTable> {
     let wording = Wording { is_wide };
     let mut tables = Vec::from_iter(plan.change.groups.iter().map(|group| wording.table(plan, group)));
@@ -117,7 +121,8 @@ impl Wording {
 
         let now = if omits_targets { self.text(&row.before.admitted) } else { self.text(&row.before) };
         let mut afterwards = self.text(&row.after);
-        // A list or a label keeps its name when its addresses change, and a long text is cut.
+        // The two texts can be equal although the clients differ: a list or a label keeps its name when its addresses change, and a long
+        // text is cut. The cell then names the difference.
         if now == afterwards {
             for (word, peers) in [("without", &row.lost), ("with", &row.gained)] {
                 if !peers.is_nobody() {
@@ -151,7 +156,7 @@ impl Wording {
         let text = format!("{way}{}", self.text(target));
         let Ports::AllOthers { except } = &target.ports else { return text };
 
-        // The short form names only the exceptions that neither a row nor the line `Unchanged` has.
+        // The row of all other ports names its exceptions. The short form omits those that another row or the line `Unchanged` has.
         let is_evident = |ports: &Ports| {
             target.way == Way::Incoming
                 || ports.contains(IGMP, 0)
@@ -162,7 +167,7 @@ impl Wording {
         if named.is_empty() { text } else { format!("{text} (not {named})") }
     }
 
-    /// A viewer gets no addresses, so the cell has only the number.
+    /// The cell with the clients that lose access. The role `viewer` gets no addresses, so its cell has only their number.
     fn losers(self, losers: &[LostClient]) -> String {
         match losers.iter().map(client).collect::<Option<Vec<_>>>() {
             Some(clients) => first_names(clients, self.limit(LOSERS_MAX)),
@@ -205,7 +210,7 @@ impl Wording {
         parts.join(", ")
     }
 
-    /// A reason that holds only for some hosts of the table names them.
+    /// The reasons why the table can be incomplete. In a table of several hosts, each reason names the hosts for which it holds.
     fn unknown(self, plan: &Plan, group: &HostGroup) -> Vec<String> {
         let mut reasons: BTreeMap<Unknown, BTreeSet<&String>> = BTreeMap::new();
         for host in &group.hosts {
@@ -231,8 +236,8 @@ impl Wording {
     }
 }
 
-/// Whether a row says nothing new: DHCP and IGMP have rows only because they stay open for some packets while all other ports open or
-/// close.
+/// Whether a row only repeats the row of all other ports. DHCP and IGMP get such rows, because they stay open for some packets while all
+/// other ports open or close.
 pub(super) fn is_implied(row: &ChangedRow, all: &[ChangedRow]) -> bool {
     let mut shares = row.before.passing().chain(row.after.passing());
     let is_for_network = shares.any(|share| share.decision.cause == Cause::Network);

@@ -1,7 +1,9 @@
-//! The table of `status`, `report` and the page: which port is open to whom, and why.
+//! Builds the table of ports for `status`, `report` and the web page: which port of a host is open to whom, and why.
 //!
-//! The clients of a row come only from the node's [`AccessTable`]. The list of rules adds authors and remarks, and a row without
-//! clients for each rule that decides nothing, so that the user can find and remove it.
+//! The clients of a row come only from the node's `AccessTable`. The host's list of rules adds authors and remarks. A rule that decides no
+//! connection gets a row without clients, so that the user can find and remove it.
+//!
+//! A port is *published* if NAT sends its connections to another address or port. The last row is that of *all other ports*.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,13 +33,13 @@ pub(crate) struct PortRow<'a> {
     pub(crate) clients: String,
     pub(crate) state: PortState,
     pub(crate) reasons: Vec<Reason>,
-    /// Whether each such host has this row, as for ping and the ports of the cluster. `status` only mentions these.
+    /// Whether every host of this type has the row, as for ping and the cluster's ports. `status` mentions such rows only below its table.
     pub(crate) is_standard: bool,
-    /// The row of the node that it shows.
+    /// The row of the access table that this row shows. `None` for a row without clients.
     pub(crate) source: Option<&'a AccessRow>,
     /// For a row of rules without clients: the protocol and the first port of these rules.
     first_port: Option<(u8, u16)>,
-    /// The rows are sorted by this number.
+    /// The sort key: usually the first port of the row.
     position: u32,
 }
 
@@ -48,26 +50,28 @@ pub(crate) enum PortState {
     /// Some clients get in because no rule is enforced for them.
     Unfiltered,
     Closed,
-    /// The row has a rule that is the reason of no other row.
+    /// The row only lists rules that decide no connection.
     Idle,
     Unknown,
 }
 
-/// Reads the table of one host.
+/// Turns the access table of one host into rows.
 struct Reader<'a> {
     host: &'a HostExposure,
     table: &'a AccessTable,
     is_wide: bool,
     is_unprotected: bool,
+    /// The listed rules of the host, by their policy.
     rules: BTreeMap<&'a Reference, Vec<&'a RuleExposure>>,
     /// The rules of each port forward.
     forwards: Vec<Vec<&'a RuleExposure>>,
-    /// The causes in the row of all other ports. They recur in most rows.
+    /// The causes that decide in the row of all other ports. They recur in most rows, so they are not specific to one port.
     general: BTreeSet<&'a Cause>,
+    /// Whether the row of all other ports admits some clients to the host itself.
     has_open_rest: bool,
 }
 
-/// A wide row shortens no list.
+/// The rows of a host, sorted by port. With `is_wide`, no list is shortened, and TCP and UDP keep separate rows.
 pub(crate) fn of<'a>(host: &'a HostExposure, table: &'a AccessTable, is_wide: bool) -> Vec<PortRow<'a>> {
     let reader = Reader::new(host, table, is_wide);
 
@@ -90,7 +94,8 @@ pub(crate) fn of<'a>(host: &'a HostExposure, table: &'a AccessTable, is_wide: bo
     rows
 }
 
-/// The rows about one port, of which there is at least one. `port` is the type of an ICMP message, and 0 for a protocol without ports.
+/// The rows about one port, for `status PORT`. `port` is the type of an ICMP message, and 0 for a protocol without ports. A host with an
+/// access table gets at least one row.
 pub(crate) fn of_port(host: &HostExposure, protocol: u8, port: u16, is_wide: bool) -> Vec<PortRow<'_>> {
     let Some(table) = &host.access else { return Vec::new() };
     let reader = Reader::new(host, table, is_wide);
@@ -116,14 +121,14 @@ pub(crate) fn of_port(host: &HostExposure, protocol: u8, port: u16, is_wide: boo
         rows.push(PortRow { clients: NOT_KNOWN.to_owned(), state: PortState::Unknown, ..unknown });
     }
 
-    // A rule for the port that decides nothing is often the reason for the question.
+    // A user often asks about a port because a rule for it has no effect, so such rules are shown too.
     let is_idle_rule =
         |row: &PortRow<'_>| row.state == PortState::Idle && row.first_port == Some((protocol, port));
     rows.extend(of(host, table, true).into_iter().filter(is_idle_rule));
     rows
 }
 
-/// Keeps `limit` rows and `limit` reasons in each, and returns the number of the others.
+/// Keeps at most `limit` rows, and `limit` reasons in each. Returns how many rows and reasons were dropped.
 pub(crate) fn shorten(rows: &mut Vec<PortRow<'_>>, limit: usize) -> usize {
     let mut more = rows.len().saturating_sub(limit);
 
@@ -144,7 +149,7 @@ pub(crate) fn shorten(rows: &mut Vec<PortRow<'_>>, limit: usize) -> usize {
     more
 }
 
-/// Whether each connection has its row.
+/// Whether the access table covers all connections. It does not if it is empty, or if its calculation has reached a limit.
 pub(crate) fn is_complete(table: &AccessTable) -> bool {
     !table.rows.is_empty() && !table.unknown.contains(&Unknown::LimitReached)
 }
@@ -184,9 +189,10 @@ impl<'a> Reader<'a> {
         Reader { host, table, is_wide, is_unprotected, rules, forwards, general, has_open_rest }
     }
 
-    /// Closed ports that neither a program nor a rule uses are left out, unless they would look like a part of an open row.
+    /// Whether a row is shown. A closed port that neither a program nor a rule uses is left out, unless all other ports are open: it would
+    /// then look like one of them.
     fn is_listed(&self, row: &AccessRow) -> bool {
-        // The row of all other ports stands for a whole address.
+        // For a forward of a whole address, the row of all other ports already says the same.
         let adds_nothing =
             self.forwards_in(row).any(|group| is_whole_address(group[0])) && row.target.program.is_none();
 
@@ -269,6 +275,7 @@ impl<'a> Reader<'a> {
         is_for_all_others(row) || !self.general.contains(cause)
     }
 
+    /// Whether every host of this type has the row: see `PortRow::is_standard`.
     fn is_standard(&self, row: &AccessRow) -> bool {
         let is_ping = row.target.ports == Ports::Ping && row.access.admitted.is_anyone();
         let is_needed = causes(row).any(|cause| matches!(cause, Cause::Network | Cause::GuestService));
@@ -282,7 +289,7 @@ impl<'a> Reader<'a> {
         is_of_cluster(self.host, row) || (!row.has_server() && (self.is_unprotected || is_ping || is_needed))
     }
 
-    /// What is behind a port. The text is empty if the host does not know the program.
+    /// The cell that says what is behind a port: a program, or the target of NAT. It is empty if the host does not know the program.
     fn program(&self, row: &AccessRow) -> String {
         let mut names = BTreeSet::new();
         for translation in row.access.shares.iter().filter_map(|share| share.decision.translation) {
@@ -293,7 +300,7 @@ impl<'a> Reader<'a> {
             };
         }
 
-        // A forward takes its clients from the program on that port.
+        // A forward diverts clients from the local program on that port, so the program is named only if some clients still reach it.
         let is_reached =
             names.is_empty() || row.access.passing().any(|share| share.decision.translation.is_none());
         if is_reached && let Some(program) = &row.target.program {
@@ -308,7 +315,8 @@ impl<'a> Reader<'a> {
         first_names(names, NAMED_MAX)
     }
 
-    /// What admits the clients, and then the rules that keep others out. A default is named only if it closes the port for all.
+    /// The reasons of a row: first what admits its clients, and then the rules that keep others out. A default is named only if it closes
+    /// the port for all.
     fn reasons(&self, row: &AccessRow) -> Vec<Reason> {
         let access = &row.access;
         if access.admitted.is_nobody() && access.detour().is_some() && !causes(row).any(is_rule_of_user) {
@@ -324,7 +332,7 @@ impl<'a> Reader<'a> {
             decision.passes() || is_own_deny || (access.admitted.is_nobody() && is_for_server)
         };
 
-        // The rule beside the word "anyone" must not be one for a few clients.
+        // Rules for all clients come first, because the rule beside the word "anyone" must not be one for a few clients.
         let names_clients = |share: &Share| share.peers.0.iter().all(|part| !part.addresses.only.is_empty());
         let mut shares = Vec::from_iter(&access.shares);
         shares.sort_by_key(|share| (!share.decision.passes(), names_clients(share)));
@@ -356,7 +364,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The entries of a rule in the list. A command that was repeated with `--for` has other entries for each end.
+    /// The entries in the host's list of rules that belong to a deciding rule. A command that was repeated with `--for` has separate
+    /// entries for each expiry time.
     fn listed(&self, rule: &DecidingRule) -> Vec<&'a RuleExposure> {
         let is_meant = |listed: &&RuleExposure| match rule.number {
             Some(number) => listed.number == number,
@@ -365,6 +374,7 @@ impl<'a> Reader<'a> {
         self.rules.get(&rule.policy).into_iter().flatten().copied().filter(is_meant).collect()
     }
 
+    /// Adds a row with unknown clients for each listening service that an incomplete table lacks.
     fn add_unknown_services(&self, rows: &mut Vec<PortRow<'a>>) {
         let exposure = &self.host.exposure;
         for service in exposure.services.iter().chain(&exposure.protocols) {
@@ -378,6 +388,7 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Adds a row for each failsafe port, for a host whose table is empty.
     fn add_failsafe_ports(&self, rows: &mut Vec<PortRow<'a>>) {
         let exposure = &self.host.exposure;
         for open in &exposure.failsafes {
@@ -387,7 +398,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Adds the rules that are the cause of no decision.
+    /// Adds the rules that no row names yet, each with a remark if it is known to have no effect.
     fn add_other_rules(&self, rows: &mut Vec<PortRow<'a>>) {
         let mut shown = BTreeSet::new();
         for cause in incoming(self.table).flat_map(causes).collect::<BTreeSet<_>>() {
@@ -409,6 +420,7 @@ impl<'a> Reader<'a> {
             let mut reason = Reason::of_rules(&group);
             let (protocol, port) = first_port(&group[0].rule);
 
+            // A rate limit belongs in the row of its port, although another rule decides there.
             let acts_on = |source: &AccessRow| reason.problem.is_none() && limits(group[0], source);
             if let Some(row) =
                 rows.iter_mut().find(|row| row.source_with(protocol, port).is_some_and(acts_on))
@@ -418,7 +430,8 @@ impl<'a> Reader<'a> {
                 continue;
             }
 
-            // A connection can need several rules from YAML, of which the table names only one.
+            // Only a command is marked as having no effect. A connection can need several rules from YAML, of which the table names only
+            // one.
             if names_all_rules && reason.is_command && reason.problem.is_none() {
                 let mut with_port = rows.iter().filter_map(|row| row.source_with(protocol, port));
                 let stays_open =
@@ -430,6 +443,7 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Adds a reason to the row without clients for `port`, and creates that row if necessary. `first` is the protocol and the first port.
     fn add_without_clients(
         &self,
         rows: &mut Vec<PortRow<'a>>,
@@ -465,7 +479,7 @@ impl<'a> Reader<'a> {
 }
 
 impl<'a> PortRow<'a> {
-    /// The row of the node, if it has this port.
+    /// The row of the access table behind this row, if it includes this port.
     pub(crate) fn source_with(&self, protocol: u8, port: u16) -> Option<&'a AccessRow> {
         self.source.filter(|source| source.target.ports.contains(protocol, port))
     }
@@ -480,7 +494,7 @@ impl<'a> PortRow<'a> {
         self.is_standard && self.source.is_some_and(AccessRow::is_housekeeping)
     }
 
-    /// Joins the open rows that one command has made for TCP and UDP, and returns whether `next` was such a row.
+    /// Merges the UDP row `next` into this TCP row if both are open to the same clients by the same rule. Returns whether it has done so.
     fn absorb_udp(&mut self, next: &PortRow<'_>) -> bool {
         let (Some(tcp), Some(udp)) = (self.source, next.source) else { return false };
         let Ports::Range { protocol: TCP, first, last } = tcp.target.ports else { return false };
@@ -547,7 +561,7 @@ fn is_rule_of_user(cause: &Cause) -> bool {
     }
 }
 
-/// A limit counts even if something else decides about the connection.
+/// Whether a rule limits the rate of connections in a row. A limit applies even if something else decides about the connection.
 fn limits(listed: &RuleExposure, row: &AccessRow) -> bool {
     let is_limited = row.access.passing().any(|share| share.decision.limit.is_some());
 

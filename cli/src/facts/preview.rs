@@ -1,6 +1,6 @@
-//! What `protect` will close on a host and what it leaves open, with the commands that change that.
+//! The preview of `protect`: what it will close on a host, what it leaves open, and the commands that keep a service open.
 //!
-//! A pipe gets these lines. A terminal and the web page show the plan, and add only the [`notes`].
+//! A pipe gets all of these lines. A terminal and the web page show the tables of the plan instead, and add only the [`notes`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,11 +20,11 @@ use super::fact::{Fact, FactKind};
 use super::host;
 use super::service_lines::{self, INTERFACES_MAX, ServiceLines};
 
-/// Open paths in one line, and lines of advice about published ports.
+/// Upper limits for the open forwarding paths in one line, and for the lines of each type of advice.
 const PATHS_MAX: usize = 12;
 const ADVICE_MAX: usize = 5;
 
-/// The lines that a plan does not replace.
+/// The facts that the tables of a plan do not cover, so that they are shown beside it.
 const NOTES: [FactKind; 7] = [
     FactKind::OpenByGap,
     FactKind::CannotSend,
@@ -43,7 +43,7 @@ pub(crate) struct Preview {
     pub(crate) problems: Vec<Message>,
 }
 
-/// How the advice keeps a port open.
+/// Which remedy the advice suggests for keeping a port open.
 #[derive(Clone, Copy)]
 pub(crate) enum Keep {
     /// With `--allow`, which only `protect` has.
@@ -70,12 +70,13 @@ impl Preview {
         let mut advice = advice_for_services(&host.name, &services, keep);
         if let Some(forwarding) = &exposure.forwarding {
             let is_bridge = |name: &&String| forwarding.guest_bridges.contains(*name);
-            // For another audience, a further line names the interfaces that stay open.
+            // With another audience than `Outside`, a further line already names the interfaces that stay open.
             let closes_for_guests = |service: &Service| {
                 let bridges = service.closes_on.iter().filter(is_bridge).count();
                 bridges > 0
                     && (bridges == service.closes_on.len() || service.audience == Some(Audience::Outside))
             };
+
             for version in [None, Some(4), Some(6)] {
                 let is_listed = |service: &Service| {
                     closes_for_guests(service) && only_closing_version(service, forwarding) == version
@@ -96,6 +97,7 @@ impl Preview {
                     advice.push(Message::from(format!("To keep {port} for guests: ")).ctl(command));
                 }
             }
+
             lines.extend(paths(forwarding));
             advice.extend(advice_for_paths(&host.name, forwarding));
         }
@@ -110,7 +112,7 @@ impl Preview {
             let is_closed = exposure.forwarding.as_ref().is_some_and(|forwarding| forwarding.is_closed);
             let containers =
                 if is_closed { "containers need `allow --forward`" } else { "open for containers" };
-            // An older node does not tell, and keeps DNS open.
+            // An older node does not report its exemptions, and always keeps DNS open.
             let dns = if exposure.without_rule.as_ref().is_none_or(Exemptions::has_outgoing_dns) {
                 "DNS and "
             } else {
@@ -132,7 +134,7 @@ impl Preview {
     }
 }
 
-/// What the rows of a plan do not say, with the names of the hosts for which it holds.
+/// The facts that the rows of a plan do not cover. Hosts with equal facts form one entry, which begins with their names.
 pub(crate) fn notes(hosts: &[HostExposure]) -> Vec<(String, Vec<Fact>)> {
     let mut groups: Vec<(Vec<&str>, Vec<Fact>)> = Vec::new();
     for host in hosts {
@@ -197,6 +199,7 @@ fn failsafe(open: &FailsafePort) -> Message {
     text.into()
 }
 
+/// For each service that `protect` would break, the flag or the command that keeps it working. Port 0 stands for a protocol without ports.
 fn advice_for_services(host: &str, services: &ServiceLines<'_>, keep: Keep) -> Vec<Message> {
     let mut advice = Vec::new();
     for service in services.all() {
@@ -239,6 +242,7 @@ fn advice_for_services(host: &str, services: &ServiceLines<'_>, keep: Keep) -> V
     advice
 }
 
+/// The advice for a service that is published at an address which the host only forwards, such as that of a load balancer.
 fn advice_for_load_balancer(host: &str, service: &Service) -> Option<Message> {
     let at = service.forwarded_at.as_ref().filter(|_| !service.is_cluster_ip)?;
     let (goal, verb) = if !service.closes_on.is_empty() {
@@ -255,6 +259,7 @@ fn advice_for_load_balancer(host: &str, service: &Service) -> Option<Message> {
     )
 }
 
+/// The facts about the paths between interfaces that stay open, and about those that close.
 fn paths(forwarding: &Forwarding) -> Vec<Fact> {
     let list = |is_listed: &dyn Fn(&ForwardedPath) -> bool, limit| {
         let listed = forwarding.paths.iter().filter(|path| is_listed(path));
@@ -276,7 +281,7 @@ fn paths(forwarding: &Forwarding) -> Vec<Fact> {
     lines
 }
 
-/// One command for each arriving interface.
+/// The `allow --forward` commands that keep the closing paths open, grouped by the interface at which the connections arrive.
 fn advice_for_paths(host: &str, forwarding: &Forwarding) -> Vec<Message> {
     let mut closing: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for path in forwarding.paths.iter().filter(|path| path.closes) {
@@ -305,7 +310,7 @@ fn advice_for_paths(host: &str, forwarding: &Forwarding) -> Vec<Message> {
     advice
 }
 
-/// An `allow` with the flags for both ends between its `first` and its `last` arguments.
+/// The command line of an `allow`: the `first` arguments, the flags for the clients and the servers, and the `last` arguments.
 fn allow(first: &[&str], clients: &StableEnd, servers: &StableEnd, last: [&str; 2]) -> String {
     let flags = [
         ("--on", joined(&clients.interfaces)),
@@ -319,7 +324,7 @@ fn allow(first: &[&str], clients: &StableEnd, servers: &StableEnd, last: [&str; 
     quoted_words(["allow"].into_iter().chain(first.iter().copied()).chain(given).chain(last))
 }
 
-/// The value of a flag.
+/// Joins items with commas, as the value of a flag.
 fn joined(items: impl IntoIterator<Item = impl ToString>) -> String {
     items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(",")
 }

@@ -1,4 +1,4 @@
-//! Why a port is open or closed, or why a rule has no effect, in the words of `status`, `report` and the page.
+//! The content of the column RULE in `status`, in `report` and on the web page: why a port is open or closed, or why a rule has no effect.
 
 use std::collections::BTreeSet;
 
@@ -10,19 +10,20 @@ use appliance_resources::rule_text::RuleText;
 
 pub(super) const STAYS_OPEN: &str = "no effect: this always stays open";
 
-/// A rule, something that is always open, or a default.
+/// What decides about a port: a rule, something that is always open, or a default.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Reason {
     pub(crate) text: String,
     /// Whether the text is a command, which `--remove` takes back.
     pub(crate) is_command: bool,
     pub(crate) comment: Option<String>,
+    /// When the rule expires.
     pub(crate) end: Option<Time>,
-    /// Why it does less than it says.
+    /// Why the rule does less than it says, for example because its interface is absent.
     pub(crate) problem: Option<String>,
-    /// Those of its connections that another program drops.
+    /// The connections of the rule that another program drops.
     pub(crate) drops: Vec<RuleDrop>,
-    /// The last two fields are known only in the response to `report`.
+    /// The last change of the rule. This field and `usage` are known only in the response to `report`.
     pub(crate) change: Option<LastChange>,
     pub(crate) usage: Option<RuleUsage>,
 }
@@ -46,7 +47,7 @@ impl Reason {
         }
     }
 
-    /// `group` has one rule, or those that one command has written.
+    /// The reason for a `group` from `groups`: one rule, or the rules that one command has written.
     pub(crate) fn of_rules(group: &[&RuleExposure]) -> Reason {
         let Some(first) = group.first() else { return Reason::default() };
         let is_command = first.command.is_some();
@@ -69,7 +70,7 @@ impl Reason {
             text,
             is_command,
             comment: first.comment.clone(),
-            // The text of another rule already has its end.
+            // The text of a rule from YAML already has its expiry time.
             end: if is_command { first.rule.options().expires } else { None },
             problem,
             drops: first.drops.clone(),
@@ -78,7 +79,7 @@ impl Reason {
         }
     }
 
-    /// The same for the row of some of its ports.
+    /// Narrows the reason to the row of these ports: it keeps only the drops that concern them.
     pub(super) fn at(mut self, ports: &Ports) -> Reason {
         self.drops.retain(|drop| drop.service.is_none_or(|(protocol, port)| ports.contains(protocol, port)));
         self
@@ -104,7 +105,7 @@ pub(crate) fn is_forwarded(listed: &RuleExposure) -> bool {
     !listed.rule.destination.interfaces.is_empty()
 }
 
-/// Whether all protected hosts have this rule.
+/// Whether `protect` itself has written this rule, so that all protected hosts have it.
 pub(crate) fn is_default(listed: &RuleExposure) -> bool {
     Author::of(&listed.policy) == Author::Protect
 }
@@ -115,7 +116,7 @@ pub(crate) fn groups<'a>(rules: impl Iterator<Item = &'a RuleExposure>) -> Vec<V
         (listed.command.as_ref(), listed.is_hidden, listed.is_bypassed, listed.rule.options())
     };
 
-    // Each endpoint of the host lists the rules that select it.
+    // Each endpoint of the host lists the rules that select it, so a rule can appear several times.
     let mut seen = BTreeSet::new();
     let rules =
         Vec::from_iter(rules.filter(|listed| {

@@ -22,9 +22,9 @@ pub(crate) struct Row {
     pub(crate) port: String,
     pub(crate) source: String,
     pub(crate) comment: String,
-    /// The login behind the author, or else the author.
+    /// The person behind the author, such as the login before `sudo`, or else the author.
     pub(crate) person: String,
-    /// Of the last change.
+    /// The time of the last change.
     pub(crate) date: String,
     pub(crate) last_use: String,
     /// For how long the host has watched for a use.
@@ -41,6 +41,7 @@ pub(crate) struct Row {
     pub(crate) is_from_allow: bool,
 }
 
+/// One row for each thing that opens a port: a gap, a failsafe port, a port of the cluster, a rule, or an exemption that needs no rule.
 pub(crate) fn of_host(host: &HostExposure, now: OffsetDateTime) -> Vec<Row> {
     let exposure = &host.exposure;
     let state = host.state();
@@ -86,7 +87,7 @@ pub(crate) fn of_host(host: &HostExposure, now: OffsetDateTime) -> Vec<Row> {
 }
 
 impl Row {
-    /// Without `clients`, the port is open to all.
+    /// A row without an author or a last use. Without `clients`, the port is open to all.
     fn new(host: &HostExposure, port: &str, clients: Option<&str>, rule: &str) -> Row {
         Row {
             host: host.name.clone(),

@@ -1,10 +1,10 @@
-//! One rule as the cells of a table, from the side of the host that has it.
+//! Formats one rule as the cells of a table, for `status` in a pipe and for `report`. The cells describe it from the side of its host.
 
 use appliance_resources::rule::interface;
 use appliance_resources::rule_text::{ANYWHERE, RuleText, peers_text};
 use appliance_resources::{PolicyType, Rule};
 
-/// The port, the action and the other end.
+/// The three cells of a rule: its ports, its action with the options, and its peers.
 pub(crate) fn cells(rule: &Rule, direction: PolicyType) -> [String; 3] {
     let RuleText { action, mut service, .. } = RuleText::of(rule);
     if let Some(own) = own_addresses(rule, direction) {
@@ -24,7 +24,7 @@ pub(crate) fn own_addresses(rule: &Rule, direction: PolicyType) -> Option<String
     }
 }
 
-/// The words after the action.
+/// The words that follow the action: `out` or `forward`, the rate limit, and the expiry time.
 pub(super) fn options(rule: &Rule, direction: PolicyType) -> Vec<String> {
     let options = rule.options();
 
@@ -39,7 +39,7 @@ pub(super) fn options(rule: &Rule, direction: PolicyType) -> Vec<String> {
     words
 }
 
-/// The other end.
+/// The other end of the connections: the clients, or the servers of an outgoing rule. A rule for forwarding has both.
 fn peers(rule: &Rule, direction: PolicyType) -> String {
     let mut peers = match direction {
         PolicyType::Ingress => peers_text(&rule.source, ANYWHERE),

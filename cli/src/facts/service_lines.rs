@@ -1,4 +1,5 @@
-//! The lines about ports and protocols that `status` and the preview of `protect` share.
+//! Builds the lines that list the services of a host, such as `Listening, open: 443/tcp (nginx)`, for `status` and the preview of
+//! `protect`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,13 +9,13 @@ use appliance_resources::services::{port_text, protocol_text};
 
 use super::fact::{Fact, FactKind};
 
-/// Interfaces in one title or list.
+/// Upper limit for the interfaces in one title or list.
 pub(crate) const INTERFACES_MAX: usize = 8;
 
 /// The services of one host.
 pub(crate) struct ServiceLines<'a> {
     pub(crate) exposure: &'a Exposure,
-    /// Services in one line.
+    /// Upper limit for the services in one line.
     pub(crate) limit: usize,
 }
 
@@ -24,18 +25,19 @@ impl ServiceLines<'_> {
         self.exposure.services.iter().chain(&self.exposure.protocols)
     }
 
-    /// A line that says `nothing` if no service is listed.
+    /// The line with the services for which `is_listed` holds. It says `nothing` if there are none.
     pub(crate) fn always(&self, kind: FactKind, is_listed: impl Fn(&Service) -> bool) -> Fact {
         let names = self.names(is_listed);
         Fact::new(kind, if names.is_empty() { "nothing" } else { &names })
     }
 
+    /// Like `always`, but without a line if no service is listed.
     pub(crate) fn if_any(&self, kind: FactKind, is_listed: impl Fn(&Service) -> bool) -> Option<Fact> {
         let names = self.names(is_listed);
         (!names.is_empty()).then(|| Fact::new(kind, names))
     }
 
-    /// The lines about the open services that are not simply open, and about those that cannot send.
+    /// The lines about the services that are open only at some interfaces, only for guests or only through a gap, followed by the `faults`.
     pub(crate) fn restrictions(&self) -> Vec<Fact> {
         let mut by_interfaces: BTreeMap<BTreeSet<&str>, Vec<String>> = BTreeMap::new();
         for service in self.all().filter(|service| service.audience == Some(Audience::Interfaces)) {

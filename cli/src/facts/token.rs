@@ -1,4 +1,4 @@
-//! The options of a join token, as the flags of `token create`.
+//! Formats the options of a join token as the flags of `token create` that set them, such as `--label role=web --ephemeral 30d`.
 
 use appliance_planner::{text, token_options};
 use appliance_protocol::credentials::TokenInfo;
@@ -19,7 +19,7 @@ fn in_days(seconds: u64) -> String {
     if seconds.is_multiple_of(86_400) { format!("{}d", seconds / 86_400) } else { text::duration(seconds) }
 }
 
-/// The flags besides the labels and the limits of the token.
+/// The flags for the protection of the host, and `--ephemeral`. The labels and the limits of the token are left out.
 pub(crate) fn options(token: &TokenInfo) -> String {
     let mut words = token_options::option_flags(&token.protect.clone().unwrap_or_default());
     if let Some(seconds) = token.ephemeral_seconds {

@@ -1,11 +1,13 @@
-//! The parts of a trace that a pipe and a terminal both show.
+//! The texts of `trace` and `trace --live` that a pipe and a terminal both show.
+//!
+//! If the verdict depends on the way of the packet, the node responds with *choices*: more precise questions, each with its verdict.
 
 use appliance_protocol::enforcement::LaggingHost;
 use appliance_protocol::queries::trace::received::{Choice, Host, LiveStep, Packet, Step};
 
 use super::lagging;
 
-/// What a packet without a verdict means.
+/// The explanation for a live packet that got no verdict.
 pub(crate) const ENDED_ELSEWHERE: &str =
     "the packet ended outside of nftables; check routes, forwarding, rp_filter and iptables-legacy";
 
@@ -15,7 +17,7 @@ pub(crate) fn not_enforced(hosts: &[LaggingHost]) -> Vec<String> {
     lagging::causes(hosts).into_iter().map(warning).collect()
 }
 
-/// The fields that a calculated step has in common with a live one, so that a printer treats both alike.
+/// Converts a calculated step into a step of a live trace, so that a printer treats both alike.
 pub(crate) fn as_live(step: &Step) -> LiveStep {
     let Step { stage, tier, policy, check, rule, action, message, change, .. } = step.clone();
     LiveStep { stage: Some(stage), tier, policy, check, rule, action, message, change, ..LiveStep::default() }
@@ -44,13 +46,13 @@ fn flags(choice: &Choice) -> [(&'static str, Option<&str>); 6] {
     ]
 }
 
-/// The answer in place of a verdict.
+/// The headline of a live trace that has no single verdict.
 pub(crate) fn without_verdict(hosts: &[Host]) -> &'static str {
     let has_packets = hosts.iter().any(|host| !host.recording.packets.is_empty());
     if has_packets { "No single answer" } else { "No packet was traced" }
 }
 
-/// What a host says besides its packets.
+/// The lines about a host in a live trace besides its packets: an error, or why packets are missing.
 pub(crate) fn remarks(Host { node, error, recording }: &Host) -> Vec<String> {
     let mut lines = Vec::new();
     match error {
@@ -67,7 +69,7 @@ pub(crate) fn remarks(Host { node, error, recording }: &Host) -> Vec<String> {
     lines
 }
 
-/// ` from CLIENT to SERVER, in eth0`.
+/// The addresses and interfaces of a packet: ` from CLIENT to SERVER, in eth0`.
 pub(crate) fn way(packet: &Packet) -> String {
     let Packet { from, to, dnat, interface, out_interface, .. } = packet;
     let parts = [

@@ -10,7 +10,8 @@ use appliance_planner::suggestion::closest;
 
 const FAILED: &str = "failed to execute command: ";
 
-/// The first line is that of calicoctl, because scripts match it. If it has no position, the position follows in the next line.
+/// Lists all errors. The first line has calicoctl's wording, because scripts match it. If that wording has no position, the position
+/// follows in the next line.
 pub(super) fn describe(errors: &[ManifestError]) -> String {
     let Some((first, others)) = errors.split_first() else { return String::new() };
     let start = match &first.problem {

@@ -24,18 +24,20 @@ pub(crate) fn read_files(
     if path == Path::new("-") {
         return Ok(vec![("-".to_string(), read_text("-", &mut env.stdin)?)]);
     }
+
     let fail = |path: &Path, error: &io::Error| {
         CommandError::from(format!("failed to execute command: {}", open_error(path, error)))
     };
     let metadata = fs::metadata(path).map_err(|error| fail(path, &error))?;
     let files =
         if metadata.is_dir() { manifest_files(path, input.recursive)? } else { vec![path.to_path_buf()] };
+
     let mut texts = Vec::new();
     for file in files {
         let mut opened = File::open(&file).map_err(|error| fail(&file, &error))?;
         let name = file.display().to_string();
         let text = read_text(&name, &mut opened)?;
-        // Only the content decides, also in a hidden directory: a policy that is left out could open a host.
+        // A file is skipped only for its content, also in a hidden directory: a policy that is left out could open a host.
         if metadata.is_dir() && manifest::is_foreign(&text) {
             env.console.err(format!(
                 "Note: skipped {name}: it is not a manifest, because it has no apiVersion, kind or spec\n"

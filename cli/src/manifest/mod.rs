@@ -1,4 +1,4 @@
-//! The objects in the manifests that `-f` names, and the warnings that need no node.
+//! Reads the objects in the manifests that `-f` names, and prints the warnings about them that need no node.
 //!
 //! All documents are parsed before the first is used. One invalid document is an error for all of them. `files` reads the
 //! texts, and `errors` describes what is wrong with them.
@@ -44,7 +44,7 @@ pub(crate) fn read(input: &Input, env: &mut Environment) -> Result<Option<Vec<Ma
     Ok(manifests)
 }
 
-/// The same for a command that uses only the names of the objects.
+/// Like `read`, but without the warnings, for a command that uses only the names of the objects.
 pub(crate) fn read_without_warnings(
     input: &Input,
     env: &mut Environment,
@@ -120,7 +120,8 @@ fn manifest_of(document: Document, namespaces: NamespaceFlags) -> Result<Manifes
     Ok(Manifest { target, object, resource, origin, empty_fields: warnings })
 }
 
-/// Prints what the files alone show. Later warnings of a node get their position, and are not repeated.
+/// Prints the warnings that follow from the files alone. It also prepares the console, so that the later warnings of a node get their
+/// position in the file, and do not repeat these.
 pub(crate) fn warn(manifests: &[Manifest], console: &mut Console) {
     let (mut origins, comparer) = (Origins::default(), Comparer::default());
     for Manifest { target, resource, origin, empty_fields, .. } in manifests {

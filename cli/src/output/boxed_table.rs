@@ -1,4 +1,4 @@
-//! Tables with `+---+` borders and centred cells, for `ctl endpoint`.
+//! Tables with `+---+` borders, for `ctl endpoint` and `node status`.
 //!
 //! The layout is that of PrettyTable 0.7, which the Python version of calicoctl used.
 
@@ -10,7 +10,7 @@ pub(crate) fn render(table: &Table) -> String {
     render_with(table, centre, centre)
 }
 
-/// The same with the layout of `calicoctl node status`: the cells begin at the left.
+/// Like `render`, but with the layout of `calicoctl node status`: the cells are aligned to the left.
 pub(crate) fn render_left(table: &Table) -> String {
     let pad = |text: &str, width: usize, left: usize| {
         let text = printable(text);

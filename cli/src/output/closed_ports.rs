@@ -1,4 +1,5 @@
-//! The warning about the services of a host that its join has closed.
+//! The warning with which `join` lists the services of this host that the rules of the cluster have closed, and the `allow` that opens
+//! them.
 
 use appliance_analysis::exposure::{Audience, HostExposure, Service};
 use appliance_planner::text::quoted_words;
@@ -9,10 +10,11 @@ use super::first_names;
 use crate::facts::service_lines;
 use crate::services::nfs;
 
-/// Services that the text describes. Its command has all of them.
+/// Upper limit for the services that the text describes. The command in the warning has all of them.
 const SERVICES_MAX: usize = 12;
 
-/// `None` if the join has closed nothing. Without `before`, each service counts as open before the join.
+/// Compares the host before and after the join. Returns `None` if nothing was closed. Without `before`, each service counts as open before
+/// the join.
 pub(crate) fn warning(before: Option<&HostExposure>, after: &HostExposure) -> Option<Message> {
     if after.exposure.endpoints.is_empty() || after.state().has_gap(GapKind::Disabled) {
         return None;
@@ -22,7 +24,7 @@ pub(crate) fn warning(before: Option<&HostExposure>, after: &HostExposure) -> Op
         let mut earlier = before.into_iter().flat_map(own_services);
         earlier.any(|old| (old.protocol, old.port) == (service.protocol, service.port) && !is_open(old))
     };
-    // Directly after the join, the kernel can still lack the policy, which counts as a gap.
+    // Directly after the join, the kernel can still lack the policy. A port that is open only through this gap counts as closed.
     let closes = |service: &&Service| (!is_open(service) || service.is_open_by_gap) && !was_closed(service);
     let closed: Vec<&Service> = own_services(after).filter(closes).collect();
     if closed.is_empty() {

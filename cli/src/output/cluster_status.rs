@@ -1,4 +1,4 @@
-//! The text of `cluster status`: a summary, a table of members, and advice.
+//! The text of `cluster status` in a pipe: a summary, a table of members, and advice.
 
 use appliance_protocol::status::{ClusterStatus, History, MemberRole, MemberStatus};
 use appliance_resources::Message;
@@ -10,7 +10,7 @@ use crate::cluster_status::advice::{advice, has_problem};
 use crate::cluster_status::certificate_left;
 use crate::duration;
 
-/// More replicas without a problem are only counted.
+/// If more replicas than this have no problem, the table only counts them.
 const REPLICAS_LISTED_MAX: usize = 5;
 
 /// The whole output of `cluster status`. `refused` lists the objects that nodes do not enforce, and `uncovered` the open interfaces of
@@ -45,7 +45,7 @@ pub(crate) fn details(status: &ClusterStatus, now: OffsetDateTime, wide: bool) -
     summary(status).then("\n").then(members_with_summary(status, now, wide).render())
 }
 
-/// Each message gets one line, whatever a host has reported.
+/// A list with one line for each message. Control characters are replaced, so that a text from a host cannot add a line.
 pub(crate) fn list(bullet: &str, messages: &[Message]) -> Message {
     let line = |message: &Message| Message::from(bullet).then(message.clone().printable()).then("\n");
     Message::join(messages.iter().map(line), "")

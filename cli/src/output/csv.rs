@@ -1,4 +1,6 @@
-//! Rows as CSV (RFC 4180), in which the text of users stays text.
+//! Formats rows as CSV (RFC 4180), for `report -o csv`.
+//!
+//! Cells have text from users, such as comments. A cell that a spreadsheet would run as a formula gets a `'` before it.
 
 use super::printable;
 
@@ -12,7 +14,7 @@ pub(crate) fn render<'a>(headings: &[&'a str], rows: impl Iterator<Item = Vec<&'
 
 fn field(text: &str) -> String {
     let mut field = String::new();
-    // Where the semicolon is the separator, a spreadsheet begins a new cell after each, also between quotes.
+    // In some locales the semicolon is the separator. A spreadsheet then begins a new cell after each semicolon, even between quotes.
     for part in printable(text).split_inclusive(';') {
         if part
             .trim_start_matches(|letter: char| letter.is_whitespace() || letter == '"')

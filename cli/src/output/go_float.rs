@@ -1,4 +1,4 @@
-//! Numbers as Go prints a float64 (`1e+06`), for the ORDER column.
+//! Formats a number as Go prints a float64 (`1e+06`), so that the ORDER column of `get` is the same as in calicoctl.
 
 use serde_json::Number;
 

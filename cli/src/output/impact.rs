@@ -1,4 +1,4 @@
-//! The impact of a change as text, in Calico's terms.
+//! The text of `--impact` in a pipe: what a change does to verdicts, connections, flows and tests, in Calico's terms.
 
 use appliance_analysis::access::{Access, ChangedRow};
 use appliance_protocol::queries::impact::ImpactStatus;
@@ -12,7 +12,8 @@ pub(crate) fn render(impact: &ImpactStatus) -> String {
     sections(impact).iter().map(section).collect()
 }
 
-/// The rows of a plan whose connections still pass, but with another translation.
+/// The section "Changed by NAT": the rows of a plan whose connections still pass, but with another translation. It is empty without such
+/// rows.
 pub(crate) fn of_nat(mut plan: Plan) -> String {
     plan.change.groups.iter_mut().for_each(|group| group.rows.retain(has_other_translation));
 

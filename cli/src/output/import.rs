@@ -1,4 +1,4 @@
-//! The sections of an import for a pipe or for standard error, with one line for each item.
+//! Prints the sections of `import` for a pipe or for standard error, with one line for each item.
 
 use appliance_resources::Message;
 use appliance_resources::text::printable;
@@ -22,7 +22,7 @@ pub(crate) fn render(sections: &[Section]) -> Message {
     text
 }
 
-/// An item can quote the other firewall, whose control characters must not begin another line.
+/// One indented line. An item can quote the other firewall, so control characters are replaced: they could begin another line.
 fn line(item: &Item) -> Message {
     let text = match item {
         Item::Sentence(sentence) => sentence.clone(),

@@ -1,4 +1,4 @@
-//! The lines of `status` about the age of each list.
+//! The lines of `status` in a pipe that say when each list of addresses was changed and downloaded.
 
 use appliance_resources::blocks::list_age::ListAge;
 use appliance_resources::expiry::{EARLIEST, Time};
@@ -24,6 +24,8 @@ fn describe(list: &ListAge, now: Time) -> String {
     let mut facts = Vec::new();
     for (verb, time) in [("changed", &list.changed), ("downloaded", &list.downloaded)] {
         let Some(time) = time.as_ref().and_then(|time| time.parse::<Time>().ok()) else { continue };
+
+        // A clock that is not set would give a wrong age.
         if now < EARLIEST.into() {
             facts.push(format!("{verb} at {time}"));
         } else {

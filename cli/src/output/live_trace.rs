@@ -39,7 +39,7 @@ fn packet(node: &str, packet: &Packet) -> Vec<String> {
     lines
 }
 
-/// The stage with its endpoint, or another table.
+/// The heading for a step: its stage with the endpoint, or the nftables table of another program.
 fn place(step: &LiveStep) -> String {
     match (&step.table, &step.endpoint) {
         (Some(table), _) => format!("  table {table}"),

@@ -1,9 +1,10 @@
 //! Turns objects and results into the text that programs read from a pipe. Nothing here prints or chooses an exit code.
 //!
-//! `columns` selects the cells for each kind and `table` aligns them; `json` prints whole objects, and `go_template` what a
-//! template selects; `summary` has the messages at the end of a command. `boxed_table` and `wrapped_text` are the older layout of `ctl endpoint`.
+//! Scripts parse this text, so it must stay compatible. For `get`, `columns` selects the cells for each kind and `table` aligns them;
+//! `json` prints whole objects, and `go_template` what a template selects. `summary` has the messages at the end of a command.
+//! `boxed_table` and `wrapped_text` are the older layout of `ctl endpoint`.
 //!
-//! `status` and the `preview` of `protect` describe a host. What they share with the views for people is in `facts`.
+//! Most other files print the result of the command with their name. What they share with the views for people is in `facts`.
 
 pub(crate) mod boxed_table;
 pub(crate) mod closed_ports;

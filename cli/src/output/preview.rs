@@ -1,4 +1,4 @@
-//! The preview of `protect` in a pipe.
+//! The preview of `protect` as plain text: what will close on a host, and how to keep it open. `facts::preview` has the content.
 
 use appliance_analysis::exposure::HostExposure;
 use appliance_resources::Message;
@@ -7,7 +7,8 @@ use super::fact_line::fact_line;
 use super::printable;
 use crate::facts::preview::{Keep, Preview};
 
-/// `words` chooses between the released words and those for people, which standard error and the web page get.
+/// `words` chooses the wording of each message: `Message::to_string` for scripts, or `Message::for_people` for standard error and the web
+/// page.
 pub(crate) fn render(host: &HostExposure, keep: Keep, words: fn(&Message) -> String) -> String {
     let Preview { facts, advice, problems } = Preview::of(host, keep);
 

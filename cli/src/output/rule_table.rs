@@ -1,4 +1,4 @@
-//! The rules of an endpoint as a table: which port is open to whom, and by which rule.
+//! The table of rules in `status` for a pipe: which port of an endpoint is open to whom, and by which rule.
 
 use appliance_analysis::exposure::{EndpointExposure, Exposure, RuleExposure};
 use appliance_resources::packet::TCP;
@@ -43,9 +43,9 @@ pub(super) fn render(exposure: &Exposure, endpoint: &EndpointExposure, limit: us
     Table::new(&["PORT", "ACTION", "FROM", "RULE"], rows).render()
 }
 
-/// The rules of one command for TCP and UDP, or for IPv4 and IPv6, share a row.
+/// One row for each rule. The rules of one command for TCP and UDP, or for IPv4 and IPv6, share a row.
 fn rule_rows(rules: &[RuleExposure], direction: PolicyType) -> Vec<Vec<String>> {
-    // A row comes with its rule as long as a rule for the other protocol can join it.
+    // Each row is paired with its rule if the row for the other protocol can still be merged into it.
     let mut rows: Vec<(Vec<String>, Option<&Rule>)> = Vec::new();
     for listed in rules {
         let can_share = own_addresses(&listed.rule, direction).is_none();

@@ -16,7 +16,7 @@ use crate::facts::fact::{Fact, FactKind};
 use crate::facts::host::{all_problems, hosts_without_trial, labels, network_facts, summary};
 use crate::facts::service_lines::ServiceLines;
 
-/// What fits on one screen: rules, services in one line, and blocks.
+/// Upper limits for the rules, the services in one line, and the blocks, so that the output fits on one screen.
 const RULES_MAX: usize = 15;
 const SERVICES_MAX: usize = 12;
 const BLOCKS_MAX: usize = 5;
@@ -58,6 +58,7 @@ fn one_host(host: &HostExposure, limit: impl Fn(usize) -> usize) -> String {
             "Outgoing connections are only observed. To close them: appliance ctl suggest --to {name} --enforce"
         ));
     }
+
     let mut tables = String::new();
     for endpoint in &exposure.endpoints {
         if !endpoint.labels.contains_key(PROTECTED) || exposure.endpoints.len() > 1 {
@@ -70,6 +71,7 @@ fn one_host(host: &HostExposure, limit: impl Fn(usize) -> usize) -> String {
         }
         tables += &rule_table::render(exposure, endpoint, limit(RULES_MAX));
     }
+
     let mut tail = Vec::new();
     if host.answered {
         let services = ServiceLines { exposure, limit: limit(SERVICES_MAX) };
@@ -87,7 +89,8 @@ fn one_host(host: &HostExposure, limit: impl Fn(usize) -> usize) -> String {
     format!("{}\n{tables}{}", text(head), text(tail.into_iter().map(fact_line)))
 }
 
-/// What passes without a rule, and is not in the table. These lines are the last, because scripts know the places of the others.
+/// The lines about what passes without a rule, and so is not in the table. They come last, because scripts rely on the positions of the
+/// other lines.
 fn without_rule(host: &HostExposure) -> String {
     let Some(exemptions) = &host.exposure.without_rule else { return String::new() };
     let describe = |kind, listed: &[Exemption]| {
@@ -143,6 +146,7 @@ fn cluster(status: &ExposureStatus, now: Time, blocks_max: usize) -> String {
         let place = block.host.as_ref().map(|host| format!(" only on {host}")).unwrap_or_default();
         what + &place + &end.map(left).unwrap_or_default()
     };
+
     let mut blocks: Vec<String> = status.blocks.iter().take(blocks_max).map(describe).collect();
     match status.blocks.len() - blocks.len() + status.more_blocks {
         0 if blocks.is_empty() => blocks.push("nothing".to_owned()),
@@ -157,6 +161,7 @@ fn cluster(status: &ExposureStatus, now: Time, blocks_max: usize) -> String {
         lines.push(fact_line(Fact::new(FactKind::NeverBlocked, networks)).to_string());
     }
     lines.extend(list_ages::lines(&status.lists, now));
+
     let without_trial = hosts_without_trial(status);
     lines.push(match &status.trial {
         Some(trial) if !without_trial.is_empty() => format!(
@@ -172,7 +177,7 @@ fn cluster(status: &ExposureStatus, now: Time, blocks_max: usize) -> String {
     text(lines)
 }
 
-/// Hosts choose the names of their processes.
+/// Joins lines, and replaces their control characters, because the names of processes come from the hosts.
 fn text(lines: impl IntoIterator<Item = impl ToString>) -> String {
     lines.into_iter().map(|line| printable(&line.to_string()) + "\n").collect()
 }

@@ -100,8 +100,8 @@ pub(crate) fn summarise(verb: Verb, results: &[ResourceResult], suffix: &str) ->
     Summary { out, err, failed: true }
 }
 
-/// calicoctl's wording, but with "the first" only if that is true. As there, the line is missing if half of the resources or
-/// more failed.
+/// The line "Partial success", in calicoctl's wording, but with "the first" only if that is true. Like calicoctl, the caller omits the line
+/// if half of the resources or more have failed.
 fn partial(verb: Verb, done: usize, results: &[ResourceResult]) -> String {
     let resources = counted(results, "resources");
     let first = if results[..done].iter().all(|entry| entry.result.is_ok()) { "the first " } else { "" };

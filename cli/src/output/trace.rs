@@ -1,4 +1,4 @@
-//! The answer of `trace` as text: the verdict, and for each endpoint what was considered and what decided.
+//! The answer of `trace` in a pipe: the verdict, and for each endpoint what was considered and what decided.
 
 use appliance_protocol::queries::trace::received::{Choice, Half, LiveStep, TraceStatus};
 use appliance_resources::packet::origin::{Change, Reference};
@@ -30,7 +30,7 @@ fn choices(revision: u64, choices: &[Choice]) -> Vec<String> {
     std::iter::once(title).chain(aligned(&Vec::from_iter(rows))).collect()
 }
 
-/// An endpoint with one line for each policy.
+/// The lines for one endpoint on the way of the packet (a `Half`): a title, and one line for each step.
 fn endpoint(half: &Half) -> Vec<String> {
     let endpoint = half.endpoint.as_ref().map(|found| format!(", {} {}", found.kind, full_name(found)));
     let packet = if half.reply { " of the answer" } else { "" };
@@ -54,13 +54,14 @@ pub(super) fn stage(step: &LiveStep) -> String {
     format!("stage {}", step.stage.as_deref().unwrap_or_default())
 }
 
+/// The three cells of a step: what was considered, its action, and a detail such as the last change of the rule.
 pub(super) fn step(step: &LiveStep) -> [String; 3] {
     let detail = match (step.rule.and(step.action.as_ref()), &step.change) {
         (Some(_), Some(last)) => change(last),
         (Some(_), None) => "not stored".to_string(),
         (None, _) => step.message.clone(),
     };
-    // The message of a rule that matches has its options.
+    // For a rule that matches, the message lists the options of that rule.
     let has_options = step.rule.and(step.action.as_ref()).is_some() && !step.message.is_empty();
     let detail = if has_options { format!("{}; {detail}", step.message) } else { detail };
     [label(step), step.action.as_ref().map_or("no match".to_owned(), ToString::to_string), detail]

@@ -1,6 +1,7 @@
-//! Reads the services of firewalld, each of which is one XML file.
+//! Reads the services of firewalld as application profiles. Each service is one XML file.
 //!
-//! A rule has only a protocol and the port of the server. A part with another condition is left out, because it would open more without it.
+//! A rule from a profile has only a protocol and the port of the server. A part of a service with a further condition, such as a source
+//! port, is left out, because a rule without that condition would open too much.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,8 +1,10 @@
-//! The names of services on this machine: the built-in ones, those of `/etc/services`, and the application [`profiles`] of ufw and firewalld.
+//! Resolves the names of services in commands such as `allow https` or `allow 'Nginx Full'` to ports. A node gets only the numbers.
 //!
-//! The first source that has a name decides, so a package cannot change the ports of a name such as `samba`. Only the built-in names of
-//! cluster software come last, because scripts may rely on a profile with such a name. A node gets only numbers.
-//! [`nfs`] explains the services whose ports no name can know.
+//! The names come from three sources, in this order: the built-in list, `/etc/services`, and the application [`profiles`] of ufw and
+//! firewalld. The first source that has a name decides, so a package cannot change the ports of a name such as `samba`. Only the built-in
+//! names of cluster software, such as `ceph`, come last, because scripts may rely on a profile with such a name.
+//!
+//! [`nfs`] has the advice for NFS 3, whose ports change at each start.
 
 mod firewalld;
 pub(crate) mod nfs;
@@ -42,7 +44,7 @@ pub(crate) struct Services {
     root: PathBuf,
     /// The text of `/etc/services`.
     system: String,
-    /// A command with only numbers reads no profile.
+    /// Read at the first use, so that a command with only numbers reads no profile.
     profiles: OnceCell<Profiles>,
     is_for_rules_file: bool,
 }
@@ -73,7 +75,7 @@ impl Services {
         Services { root, system, profiles: OnceCell::new(), is_for_rules_file: false }
     }
 
-    /// A rules file must mean the same on every host, so it has only the built-in names.
+    /// The names for a rules file. It must mean the same on every host, so it can use only the built-in names.
     pub(crate) fn of_rules_file() -> Services {
         Services {
             root: "/".into(),
@@ -88,12 +90,14 @@ impl Services {
         self.resolve_with(arguments, |_| Vec::new())
     }
 
-    /// The same for a removal. `stored` returns the ports of the rules that a profile has left, which may have changed or gone since.
+    /// Like `resolve`, for a removal. A profile may have changed or gone since its rules were written, so `stored` returns the ports of the
+    /// stored rules for a name, and these are included.
     pub(crate) fn resolve_with(
         &self,
         arguments: &[String],
         stored: impl Fn(&str) -> Vec<Ports>,
     ) -> Result<Resolved, Message> {
+        // `fixed_names` gets the items that need no profile, and `named` the profiles, each with its ports.
         let mut resolved = Resolved::default();
         let mut fixed_names = Vec::new();
         let mut named = Vec::new();
@@ -161,7 +165,7 @@ impl Services {
         specs
     }
 
-    /// The name itself if this machine has such a profile, or else the usual ports of a well-known one.
+    /// An argument for `allow` that stands for a profile: its name if this machine has it, or else the usual ports of a well-known profile.
     pub(crate) fn profile_or_its_ports(&self, name: &str) -> Option<String> {
         if !self.candidates(name).is_empty() {
             return Some(name.to_owned());
@@ -169,7 +173,8 @@ impl Services {
         usual_ports(name).map(str::to_owned)
     }
 
-    /// The items in the arguments that only a profile can explain.
+    /// The items in the arguments that are neither ports nor names from the built-in list or `/etc/services`. Only a profile can define
+    /// them.
     pub(crate) fn other_names<'a>(&self, arguments: &'a [String]) -> Vec<&'a str> {
         let items = Ports::parse_items(arguments, &self.system).into_iter();
         items.filter(|(_, parsed)| parsed.is_err()).map(|(item, _)| item).collect()
@@ -238,7 +243,8 @@ impl Services {
         found
     }
 
-    /// The one profile with this name, and its ports. `why` is the error for the name without profiles.
+    /// Finds the profile with this name, and its ports. Profiles with the same name must agree. `why` is the error if there is no such
+    /// profile.
     fn profile(&self, name: &str, why: Message) -> Result<(&Profile, &[Ports]), Message> {
         let candidates = self.candidates(name);
         let Some((first, others)) = candidates.split_first() else { return Err(self.unknown(name, why)) };
@@ -298,7 +304,8 @@ impl Services {
         self.unread().iter().fold(advice, |text, unread| text.then("\nNote: ").then(unread))
     }
 
-    /// Says so if a profile or `/etc/services` gives the name of some cluster software fewer ports than it has on other machines.
+    /// A note if a profile or `/etc/services` gives the name of some cluster software fewer ports than the built-in name has. `command` has
+    /// all ports of the command.
     fn note_on_software(&self, name: &str, command: &[Ports]) -> Option<String> {
         let more = missing(command, &Ports::of_software(name)?);
         if more.is_empty() {
@@ -312,7 +319,8 @@ impl Services {
         ))
     }
 
-    /// Says how the profiles with a built-in name, or with one of `/etc/services`, differ from the ports of the `command`.
+    /// Notes on a name from the built-in list or `/etc/services` that a profile defines differently. `ports` are those of the name, and
+    /// `command` has all ports of the command.
     fn notes_on_fixed_name(&self, name: &str, ports: Ports, command: &[Ports]) -> Vec<String> {
         if self.is_for_rules_file || !name.starts_with(char::is_alphabetic) || name.contains('/') {
             return Vec::new();

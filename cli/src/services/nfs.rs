@@ -1,4 +1,6 @@
-//! The helper programs of NFS 3 choose new ports at each start, so a rule for their present ports works only until then.
+//! Detects NFS 3 servers with random ports, and advises fixed ones.
+//!
+//! The helper programs of NFS 3 choose new ports at each start, so a rule for their present ports works only until their next start.
 
 use appliance_analysis::exposure::{HostExposure, Service};
 use appliance_resources::services::port_text;
@@ -11,15 +13,15 @@ pub(crate) const FIXED_PORTS: &str = "NFS 3 needs a fixed port for mountd, which
 
 const PROGRAMS: [&str; 2] = ["rpc.mountd", "rpc.statd"];
 
-/// By default, the kernel gives a port from here on to a program that asks for any.
+/// The start of the kernel's default range of ephemeral ports, from which a program gets a port if it asks for any.
 pub(crate) const FIRST_RANDOM_PORT: u16 = 32_768;
 
-/// Whether a helper of NFS listens at a port that it has probably not been given.
+/// Whether the service is a helper of NFS at a port that is probably not configured.
 pub(crate) fn has_random_port(service: &Service) -> bool {
     PROGRAMS.contains(&service.process.as_str()) && service.port >= FIRST_RANDOM_PORT
 }
 
-/// The warning about those random ports of a host that concern the command. `None` if there are none.
+/// The warning about the random NFS ports of a host for which `concerns` holds. `None` if there are none.
 pub(crate) fn warning(host: &HostExposure, concerns: impl Fn(&Service) -> bool) -> Option<String> {
     let random =
         host.exposure.services.iter().filter(|service| has_random_port(service) && concerns(service));

@@ -1,6 +1,7 @@
-//! The application profiles of a machine, and what the readers of their two formats share.
+//! The application profiles of a machine, and the code that the readers for ufw and firewalld share. An *application profile* is a name for
+//! some ports, such as `Nginx Full`, and has nothing to do with Calico's kind Profile.
 //!
-//! A damaged profile keeps its error until somebody uses its name, so it cannot break another name.
+//! A damaged profile is stored with its error, which is reported only if a command uses its name. So it cannot break another name.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -92,7 +93,7 @@ pub(super) fn read_text(path: &Path) -> Result<String, String> {
     Ok(text.replace("\r\n", "\n").replace('\r', "\n").replace(['\u{feff}', '\u{1a}'], ""))
 }
 
-/// One port or range of a profile. Only numbers are accepted, so that a word such as `any` cannot open more.
+/// Parses one port or range of a profile. Only numbers are accepted, so that a word such as `any` cannot open more.
 pub(super) fn numbered(range: &str, protocol: Option<&str>) -> Result<Ports, String> {
     let range = range.trim();
     let text = protocol.map_or(range.to_owned(), |protocol| format!("{range}/{}", protocol.trim()));
