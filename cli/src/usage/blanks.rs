@@ -1,6 +1,7 @@
-//! Corrects a command line that has a blank in the place of a comma, as in `deny 80 --except 10.0.0.5 10.0.0.6`.
+//! Suggests the correction for a command line that has a blank in the place of a comma, as in `deny 80 --except 10.0.0.5 10.0.0.6`.
 //!
-//! The parser takes the second value for a port or a host, so its error would lead to another rule than the user wants.
+//! The parser takes the second value for a port or a host, so its error would lead to another rule than the user wants. Such a value, here
+//! `10.0.0.6`, is called a *stray* word.
 
 use std::net::SocketAddr;
 
@@ -28,10 +29,11 @@ enum Values {
 
 /// A command line with commas in the place of its blanks.
 pub(crate) struct Correction {
-    /// The words that belong to a flag before them, each with that flag.
+    /// The stray words, each with the flag to which it belongs.
     pub(crate) strays: Vec<(String, String)>,
+    /// The corrected command line.
     words: Vec<String>,
-    /// What else a single stray word can be, and the command for that.
+    /// The other meaning that a single stray word can have ("client" or "server"), and the command line for that meaning.
     alternative: Option<(&'static str, Vec<String>)>,
     /// Whether the stray words can also be right, as arguments of the command.
     can_be_right: bool,
@@ -46,12 +48,12 @@ struct Line<'a> {
 }
 
 impl Correction {
-    /// `words` are those after `ctl`. `None` if no word seems to belong to the flag before it.
+    /// Finds the correction for the `words` after `ctl`. `None` if no word seems to belong to the flag before it.
     pub(crate) fn of(words: &[String], services: &Services) -> Option<Correction> {
         Correction::with(words, services, &|word| services.resolve(&[word.to_owned()]).is_ok())
     }
 
-    /// The same for a caller that knows better which words are ports of the command.
+    /// Like `of`, but the caller decides with `is_port` which words are ports of the command.
     pub(crate) fn with(
         words: &[String],
         services: &Services,
@@ -99,7 +101,7 @@ impl Correction {
         Some(corrected)
     }
 
-    /// The advice. `program` is the text before the words of a command.
+    /// The advice with the corrected command. `program` is the text that precedes its words, such as `appliance `.
     pub(crate) fn text(&self, program: &str) -> String {
         let (stray, flag) = &self.strays[0];
         let mut text = format!(
@@ -113,7 +115,7 @@ impl Correction {
         text
     }
 
-    /// The error of the command with the advice. The result of `--json` keeps the released text.
+    /// Adds the advice to the error of the command. Only people see it: the result of `--json` keeps the released text.
     pub(crate) fn explain(&self, error: Message, program: &str) -> Message {
         if self.can_be_right {
             error.either("", format!(". {}", self.text(program)))
@@ -213,7 +215,7 @@ impl Values {
         }
     }
 
-    /// The flag with the words that the user has typed for it.
+    /// The corrected words for a flag: usually the flag and its values joined by commas. URLs and repeated label keys get one flag each.
     fn words(self, flag: &str, typed: &[&str]) -> Vec<String> {
         let items = items(typed);
         let values = match typed {
@@ -241,7 +243,8 @@ fn items<'a>(words: &[&'a str]) -> Vec<&'a str> {
     words.iter().flat_map(|word| word.split(',')).filter(|item| !item.is_empty()).collect()
 }
 
-/// In `allow 5432 --to db1 web1`, the last word can also be the client. With only `--to`, the port would open to everybody.
+/// The role and the command line if the stray word is the other end of the connection. In `allow 5432 --to db1 web1`, the last word can
+/// also be the client. A correction that only adds it to `--to` would open the port to everybody.
 fn other_end(words: &[String], strays: &[(String, String)]) -> Option<(&'static str, Vec<String>)> {
     let [(stray, flag)] = strays else { return None };
     let (role, other_flag) = match flag.as_str() {

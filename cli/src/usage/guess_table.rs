@@ -1,4 +1,5 @@
-//! What people guess, and the right command for each guess. `guesses.rs` matches a command line against these tables.
+//! The commands and flags that people guess, each with the right command to suggest. `guesses.rs` matches a command line against these
+//! tables.
 
 /// In the place of a flag, this stands for an argument that the command does not take.
 pub(super) const ARGUMENT: &str = "ARGUMENT";
@@ -6,10 +7,11 @@ pub(super) const ARGUMENT: &str = "ARGUMENT";
 /// At the end of a guess, this says that no further word follows.
 pub(super) const END: &str = "$";
 
-/// The words of the guess, what the user probably wants, and the command for it.
+/// Guesses for commands that do not exist. Each entry has the pattern of the guess, the goal that the user probably has, and our command
+/// for that goal. The first match wins.
 ///
-/// `a|b` is either word. A word in capitals stands for an argument, which the command then gets. The argument can be absent, unless
-/// a `!` follows. The first match wins.
+/// In a pattern, `a|b` matches either word. A word in capitals matches an argument, which is copied into the command. The argument can be
+/// absent, unless a `!` follows. So `ban 192.0.2.1` matches `ban|drop ADDRESS!`, and the reply suggests `block 192.0.2.1`.
 pub(super) const COMMANDS: &[(&str, &str, &str)] = &[
     // Rules.
     ("whitelist|allowlist|trust ADDRESS!", "To keep it from being blocked", "never-block ADDRESS"),
@@ -145,7 +147,8 @@ pub(super) const COMMANDS: &[(&str, &str, &str)] = &[
     ("whoami|user|users|login", "Root is the administrator. For other users", "credential list"),
 ];
 
-/// The same for commands that exist, but fail with these words. Most of them are for YAML, and have the errors of calicoctl.
+/// Entries as in `COMMANDS`, for commands that exist but fail with these words. Most of them are for YAML, and have the errors of
+/// calicoctl.
 pub(super) const MISUSES: &[(&str, &str, &str)] = &[
     ("blame|diff $", "To see who has changed what", "history"),
     ("history show|view|get|info|diff NUMBER!", "To show one change", "history NUMBER"),
@@ -189,7 +192,7 @@ pub(super) const MISUSES: &[(&str, &str, &str)] = &[
     ("status all|hosts|nodes", "To list the hosts", "status --all"),
 ];
 
-/// The same for the commands of other programs.
+/// Entries as in `COMMANDS`, for goals that need another program. The last field is a complete line for the shell.
 pub(super) const OTHER_PROGRAMS: &[(&str, &str, &str)] = &[
     ("start", "To start the node", "systemctl start appliance"),
     ("restart", "To restart the node", "systemctl restart appliance"),
@@ -227,7 +230,8 @@ pub(super) const OTHER_PROGRAMS: &[(&str, &str, &str)] = &[
     ("config|settings", "The settings are in a file", "less /etc/appliance/config.yaml"),
 ];
 
-/// The commands (`*` for all others, empty for none), the flags, and the reply as above.
+/// Guesses for flags. Each entry has the commands to which it applies, the guessed flags, the goal, and an example. As a command, `*`
+/// matches any, and an empty text matches a flag without a command.
 pub(super) const FLAGS: &[(&str, &str, &str, &str)] = &[
     (
         "allow|deny",

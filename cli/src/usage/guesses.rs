@@ -1,4 +1,5 @@
-//! Answers a guessed command or flag with the right one, in one line. None of these guesses has a meaning here.
+//! Replies to a command or flag that does not exist with the right one, in one line. For `open 443`, the reply suggests `allow 443`. The
+//! guess itself is never run. `guess_table` has the patterns.
 //!
 //! Pasting a reply never deletes the data of a node, or ends the protection of a host. If the guess asks for such a step, as `disable`
 //! and `member rm` do, the reply leads to the help, or lacks the name of the host.
@@ -13,7 +14,7 @@ use super::guess_table::{ARGUMENT, COMMANDS, END, FLAGS, MISUSES, OTHER_PROGRAMS
 use crate::change_number::ChangeNumber;
 use crate::duration;
 
-/// An argument of a guess. It can be left out, unless a `!` follows its name.
+/// A word in capitals in the pattern of a guess, which stands for an argument. It can be left out, unless a `!` follows its name.
 #[derive(Clone, Copy)]
 enum Placeholder {
     Port,
@@ -57,7 +58,7 @@ pub(super) fn can_begin(word: &str) -> bool {
         || (word.starts_with('-') && of_flag("", word).is_some())
 }
 
-/// The reply to words that begin with the command.
+/// The reply to an unknown command. `words` begin with that command.
 pub(super) fn of_command(words: &[&str]) -> Option<Message> {
     let arguments = Vec::from_iter(words.iter().copied().filter(|word| !["-h", "--help"].contains(word)));
 
@@ -104,7 +105,7 @@ fn reply(goal: &str) -> Message {
     Message::from(format!("No such command. {goal}: "))
 }
 
-/// The command with the arguments of the user, if the words fit the guess.
+/// Matches the user's `words` against the pattern `guess`. If they fit, returns `command` with the user's arguments in its placeholders.
 fn fill(guess: &str, command: &str, words: &[&str]) -> Option<String> {
     let mut words = words.iter();
     let mut filled = command.to_owned();
@@ -123,7 +124,7 @@ fn fill(guess: &str, command: &str, words: &[&str]) -> Option<String> {
         }
     }
 
-    // Without the rest, `open 5432 --from db1` would get a command that opens the port to everybody.
+    // Append the remaining words. Without them, `open 5432 --from db1` would get a command that opens the port to everybody.
     if filled != command && words.len() > 0 {
         filled += &format!(" {}", quoted_words(words));
     }

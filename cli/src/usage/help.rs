@@ -1,4 +1,4 @@
-//! The help, from the definition of the command line: examples first, and the flags and commands in groups.
+//! Renders the help from clap's definition of the command line: examples first, and then the flags and commands in groups.
 //!
 //! `-h` has only the flags without a heading, each with the first paragraph of its text, so that it fits on one screen.
 
@@ -54,7 +54,7 @@ Common commands:
 All commands: appliance help all
 ";
 
-/// The width of the help in a pipe, and the widest that is still easy to read.
+/// The width of the help in a pipe, and its maximum width on a terminal. Longer lines are hard to read.
 const WIDTH: usize = 80;
 const WIDTH_MAX: usize = 110;
 
@@ -194,7 +194,7 @@ fn add_commands(page: &mut Page, command: &Command, is_root: bool) {
     }
 }
 
-/// Returns whether it has left some out.
+/// Adds the flags, grouped by their headings. Returns whether the short help has left some out.
 fn add_flags(page: &mut Page, command: &Command, length: Length) -> bool {
     let mut groups: Vec<(&str, Vec<Vec<Cell>>)> = vec![(OPTIONS, Vec::new())];
     let mut flags: Vec<&Arg> =

@@ -1,8 +1,9 @@
-//! Turns clap's errors into calicoctl's: one line on standard error, without the usage text.
+//! Responds to a command line that clap does not accept: with the help, with the command that the user probably means, or with an error in
+//! calicoctl's form, which is one line on standard error without the usage text.
 //!
-//! [`help`] writes the help. [`spellings`] accepts the forms that people try first, and [`ufw`] answers a command of ufw with our form of it.
-//! [`nat`] does the same for the ways to ask for NAT, and [`guesses`] for all other words that people try. [`blanks`] corrects
-//! values that lack their commas.
+//! [`help`] writes the help. [`spellings`] rewrites the alternative forms that are accepted. [`ufw`] replies to a command of ufw with our
+//! form of it, [`nat`] to the ways in which other firewalls ask for NAT, and [`guesses`] to all other words that people try. [`blanks`]
+//! corrects values that lack their commas.
 
 pub(crate) mod blanks;
 mod guess_table;
@@ -40,7 +41,7 @@ const LEADING_WITH_VALUE: [&str; 12] = [
     "-o",
 ];
 
-/// The commands of ufw and of other programs that have another name here.
+/// The commands of ufw and of other programs, each with the command that is suggested in its place.
 const UFW: [(&str, &str); 12] = [
     ("enable", "protect"),
     ("reject", "deny PORT --reject"),
@@ -180,7 +181,7 @@ pub(crate) fn hint_after_error(words: &[String]) -> Option<Message> {
     guesses::of_misuse(&Vec::from_iter(words[command_position(words)..].iter().map(String::as_str)))
 }
 
-/// Examples of a command, for a person whose flag or argument has got no better reply.
+/// Examples of a command, for a usage error that has no more specific reply.
 pub(crate) fn examples_after_error(words: &[String], error: &clap::Error) -> Option<Message> {
     let root = Calicoctl::command();
     let mut command = &root;
@@ -243,7 +244,8 @@ pub(crate) fn command_position(words: &[String]) -> usize {
     position.min(words.len())
 }
 
-/// clap also suggests words that only share some letters, and takes `--for` for the nearest to `--form`.
+/// The flag to suggest for a mistyped one. clap's suggestions are filtered, because some only share a few letters with it. For `--form`,
+/// clap suggests `--for`, but the user means `--from`.
 fn flag_for<'a>(typed: &str, suggested: Vec<&'a str>) -> Option<&'a str> {
     if typed == "--form" && suggested == ["--for"] { Some("--from") } else { closest(typed, suggested) }
 }
@@ -252,7 +254,7 @@ fn hint(suggestion: Option<&str>) -> String {
     suggestion.map(|suggestion| format!("\n\nDid you mean this?\n\t{suggestion}\n")).unwrap_or_default()
 }
 
-/// `--flag` and `-f` have different messages in calicoctl.
+/// The error for an unknown argument. As in calicoctl, `--flag` and `-f` have different messages.
 fn unknown(argument: &str) -> String {
     match argument.strip_prefix('-') {
         Some(short) if !short.starts_with('-') => {

@@ -1,4 +1,5 @@
-//! Replies to the words with which people ask other firewalls for NAT. None of these lines has a meaning here.
+//! Replies to a request for NAT in the words of another firewall, such as `dnat` or firewalld's `--add-masquerade`. The reply has our
+//! `port-forward` or `masquerade` command, and nothing is run.
 
 use appliance_planner::rule_command::RuleCommand;
 use appliance_planner::text::quoted_words;
@@ -12,7 +13,7 @@ const GUESSES: [&str; 8] =
 const FLAGS: [&str; 4] =
     ["--add-masquerade", "--remove-masquerade", "--add-forward-port", "--remove-forward-port"];
 
-/// The flags that often stand before those.
+/// The flags of `firewall-cmd` that often stand before one of `FLAGS`.
 const LEADING_FLAGS: [&str; 2] = ["--permanent", "--zone"];
 
 const EXAMPLE_OF_FORWARD: [&str; 4] = ["port-forward", "8080/tcp", "--to", "10.0.0.5:80"];
@@ -25,7 +26,7 @@ pub(super) fn can_begin(word: &str) -> bool {
     GUESSES.contains(&name) || FLAGS.contains(&name) || LEADING_FLAGS.contains(&name)
 }
 
-/// `None` if the words, which follow `ctl`, are not such a request.
+/// The reply to the `words` after `ctl`, or `None` if they do not ask for NAT. `command_position` is the index of the command in them.
 pub(super) fn translate(words: &[&str], command_position: usize) -> Option<String> {
     if let Some(reply) =
         words.first().is_some_and(|first| can_begin(first)).then(|| of_firewalld(words)).flatten()

@@ -1,6 +1,6 @@
-//! Rewrites the forms that people try first into the form that the parser knows.
+//! Rewrites alternative spellings of a command line into the form that the parser knows, such as `logs` into `drops`.
 //!
-//! Each of these forms was an error before, so no command line changes its meaning here.
+//! The parser would refuse each of these spellings, so no valid command line changes its meaning here.
 
 use clap::{CommandFactory, Parser};
 
@@ -16,10 +16,11 @@ pub(super) const ALIASES: [(&str, &str); 5] = [
     ("confirm", "trial confirm"),
 ];
 
-/// The commands that make a trial by themselves, with its duration. The parser accepts the other flags of a trial only beside one.
+/// The commands that start a trial without `--confirm`, each with its default duration. The parser accepts `--detach` and the other trial
+/// flags only beside `--confirm`, so that flag is added for it.
 const OWN_TRIALS: [(&str, &str); 3] = [("protect", "2m"), ("import", "2m"), ("suggest", "5m")];
 
-/// The commands in which the word after `--dry-run` cannot be an argument.
+/// The commands in which `server` after `--dry-run` cannot be the name of a host, so that it must be the value of that flag.
 const TAKES_NO_HOST_NAMES: [&str; 13] = [
     "allow",
     "deny",
@@ -36,7 +37,7 @@ const TAKES_NO_HOST_NAMES: [&str; 13] = [
     "sever",
 ];
 
-/// `words` are those after `ctl`.
+/// Rewrites the `words` after `ctl`.
 pub(crate) fn rewrite(mut words: Vec<String>) -> Vec<String> {
     // `-o` of this command names a file.
     if words.get(command_position(&words)).is_some_and(|command| command == "kubeconfig") {
@@ -90,7 +91,7 @@ pub(crate) fn rewrite(mut words: Vec<String>) -> Vec<String> {
     with_json_as_format(words)
 }
 
-/// `-o` has other values in each command, but `pretty` and `plain` mean the same in all.
+/// Rewrites `-o pretty` and `-o plain` to the global `--output-form`, because the other values of `-o` differ from command to command.
 fn choose_form(words: &mut Vec<String>) {
     for form in ["pretty", "plain"] {
         for flag in ["-o", "--output"] {
@@ -108,7 +109,8 @@ fn choose_form(words: &mut Vec<String>) {
     }
 }
 
-/// ufw takes `--force` and `--dry-run` before its command, and kubectl takes `-o` there.
+/// Moves `-o` and `--dry-run` from before the command to the end, and drops a leading `--force`. ufw takes `--force` and `--dry-run` before
+/// its command, and kubectl takes `-o` there.
 fn move_leading_flags(words: &mut Vec<String>) {
     let leading = command_position(words);
     let mut moved = Vec::new();
@@ -136,7 +138,7 @@ fn add_duration_of_trial(words: &mut Vec<String>, command: &str) {
     }
 }
 
-/// Commands that write have `--json`, and those that read have `-o json`.
+/// Rewrites `--json` to `-o json` for a command that only reads. The commands that write have `--json` itself.
 fn with_json_as_format(words: Vec<String>) -> Vec<String> {
     let Some(position) = flag_position(&words, "--json") else { return words };
     let line = |words: &[String]| [&["appliance".to_owned()], words].concat();
@@ -152,7 +154,7 @@ fn with_json_as_format(words: Vec<String>) -> Vec<String> {
     if Calicoctl::command().try_get_matches_from(line(&as_format)).is_ok() { as_format } else { words }
 }
 
-/// The place of a flag. Only the value of `--comment` and the words after `--` can look like one.
+/// The index of a flag. It skips the value of `--comment` and the words after `--`, which are the only ones that can look like a flag.
 fn flag_position(words: &[String], flag: &str) -> Option<usize> {
     let flags = words.iter().enumerate().take_while(|(_, word)| *word != "--");
     let mut flags = flags.filter(|(position, _)| *position == 0 || words[position - 1] != "--comment");

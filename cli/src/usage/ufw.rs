@@ -1,4 +1,6 @@
-//! Replies to a command of ufw with the same command in our form. None of these lines has a meaning here.
+//! Replies to a command line in the syntax of ufw with our form of it, and runs nothing.
+//!
+//! For `allow from 10.0.0.0/8 to any port 80`, the reply has `allow 80 --from 10.0.0.0/8`.
 
 use appliance_planner::rule_command::RuleCommand;
 use appliance_planner::text::quoted_words;
@@ -16,9 +18,11 @@ fn reply(arguments: &[impl AsRef<str>]) -> String {
     )
 }
 
-/// `None` if the words, which begin with the command, are not in the form of ufw.
+/// The reply to `words`, which begin with the command. `None` if they are not in the form of ufw.
 pub(super) fn translate(words: &[&str]) -> Option<String> {
     let (mut rule, mut rest) = (RuleSpec::default(), words);
+
+    // Consume the words before the action, such as `delete` or `insert 1`. Commands that are no rules get their reply at once.
     loop {
         rest = match rest {
             ["default", action, direction @ ..] => return default(action, direction),
@@ -46,6 +50,8 @@ pub(super) fn translate(words: &[&str]) -> Option<String> {
             _ => break,
         };
     }
+
+    // A plain `allow` or `deny` without a keyword of ufw, and any line with a flag, is in our own syntax.
     let (action, details) =
         rest.split_first().filter(|(action, details)| ACTIONS.contains(action) && !details.is_empty())?;
     let is_of_ufw = |word: &&str| KEYWORDS.contains(word);
@@ -60,6 +66,7 @@ pub(super) fn translate(words: &[&str]) -> Option<String> {
     )
 }
 
+/// The reply to `ufw default ACTION DIRECTION`.
 fn default(action: &str, direction: &[&str]) -> Option<String> {
     let state = match action {
         "allow" => "open",
@@ -75,6 +82,7 @@ fn default(action: &str, direction: &[&str]) -> Option<String> {
     })
 }
 
+/// Parses the words after ufw's action into `rule`. The error says why they cannot be translated.
 fn read(details: &[&str], rule: &mut RuleSpec) -> Result<(), String> {
     let (mut port, mut protocol, mut last) = (None, None, "");
     let mut words = details.iter().copied();
@@ -99,6 +107,7 @@ fn read(details: &[&str], rule: &mut RuleSpec) -> Result<(), String> {
         }
         last = word;
     }
+
     rule.ports = vec![match (port, protocol) {
         (Some(port), Some(protocol)) => format!("{port}/{protocol}"),
         (None, Some(protocol @ ("tcp" | "udp"))) => format!("any/{protocol}"),
@@ -109,21 +118,27 @@ fn read(details: &[&str], rule: &mut RuleSpec) -> Result<(), String> {
     Ok(())
 }
 
+/// The reply with our command for a parsed rule of ufw.
 fn describe(action: &str, mut rule: RuleSpec) -> String {
     let allows = ["allow", "limit"].contains(&action);
     let is_for_clients = !rule.out && !rule.forward && rule.to.is_none();
+
+    // A `deny from ADDRESS` for all ports and interfaces is a block here.
     if let (false, true, "any", Some(from), None) =
         (allows, is_for_clients, &*rule.ports[0], &rule.from, &rule.on)
     {
         return reply(&[if rule.remove { "unblock" } else { "block" }, &from[0]])
             + "\nA block applies to all hosts of the cluster.";
     }
+
     if !rule.remove {
         rule.limit = (action == "limit").then(|| "6/30s".to_owned());
         rule.reject = (action == "reject").then_some(true);
     }
     let verb = if allows { RuleCommand::Allow } else { RuleCommand::Deny };
     let mut text = reply(&verb(rule.clone()).to_words());
+
+    // An `allow` cannot restrict SSH, so for that port the reply also suggests `protect --ssh-from`.
     let is_ssh = ["22", "22/tcp", "ssh", "ssh/tcp", "openssh"].contains(&&*rule.ports[0].to_lowercase());
     // `--ssh-from` takes no names.
     let has_name = rule.from.iter().flatten().any(|client| domain::check(client).is_ok());

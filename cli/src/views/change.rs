@@ -1,4 +1,4 @@
-//! The result of a command that changes something, and the rules that differ.
+//! The view after a command such as `allow`: what it has done, as in `✓ Allowed 443/tcp`, and the rules that differ.
 
 use appliance_resources::command::CommandStatus;
 use appliance_resources::command_result::{DifferenceLine, ResultAction, ResultLine, Sign};
@@ -9,7 +9,7 @@ use super::screen::{Mark, Screen, Tone};
 use super::words::left;
 use crate::facts::lagging::{Intent, NotInForce};
 
-/// Whether a change is stored.
+/// How a change was made.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Made {
     Stored,
@@ -18,7 +18,7 @@ pub(crate) enum Made {
 }
 
 impl Made {
-    /// What follows each message of the node, which does not say whether the change is stored.
+    /// The suffix for each message of the node, because the message itself does not say whether the change is stored.
     pub(crate) fn suffix(self) -> &'static str {
         match self {
             Made::Stored => "",
@@ -28,7 +28,7 @@ impl Made {
     }
 }
 
-/// What a command has done. It gets its tick unless its change is `missing` on a host.
+/// One line for each result of a command. A change is marked with a tick (✓), unless `missing` says that some host does not enforce it.
 pub(crate) fn results(
     screen: Screen,
     status: &CommandStatus,
@@ -72,7 +72,7 @@ pub(crate) fn preview(status: &CommandStatus, now: Time) -> Vec<String> {
     lines
 }
 
-/// `None` if the message of the node needs no other words.
+/// Our sentence for one result. `None` if the message of the node is shown as it is.
 fn sentence(result: &ResultLine, made: Made, now: Time) -> Option<String> {
     let details = result.details(&|end| match end.parse().ok().and_then(|end| left(end, now)) {
         Some(left) => format!("for {left}"),
@@ -90,7 +90,7 @@ fn sentence(result: &ResultLine, made: Made, now: Time) -> Option<String> {
     }
 }
 
-/// How a result begins after a change and after a dry run. `None` for a note, and if the message says that there was nothing to do.
+/// The first words of a result, after a real change and after a dry run. `None` for a note, and if there was nothing to do.
 fn verbs(result: &ResultLine) -> Option<(&'static str, &'static str)> {
     Some(match result.action {
         ResultAction::StoreList => ("Stored the list", "Would store the list"),
@@ -120,7 +120,7 @@ fn verbs(result: &ResultLine) -> Option<(&'static str, &'static str)> {
     })
 }
 
-/// An import has listed its rules before it asks, so its result only says that they are there.
+/// Replaces the results for the rules of an import by one line, because `import` has listed these rules before it asked.
 pub(crate) fn summarise_imported_rules(status: &mut CommandStatus) {
     use ResultAction::{Allow, Block, BlockList, Deny, Forward, Import, Masquerade};
 
@@ -139,7 +139,7 @@ pub(crate) fn summarise_imported_rules(status: &mut CommandStatus) {
     }
 }
 
-/// The commands that end (`-`), begin (`+`) and change (`~`).
+/// The difference as a list of commands: removed (`-`), added (`+`) and changed (`~`).
 pub(crate) fn difference(screen: Screen, heading: Option<&str>, status: &CommandStatus) -> Page {
     let mut page = Page::new(screen);
     if let Some(heading) = heading {

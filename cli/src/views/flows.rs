@@ -1,4 +1,7 @@
-//! `drops` and `flows`: the connections that matter in a table, and one line for the noise of the network.
+//! The view of `drops` and `flows`: a table of connections, and below it the commands that would allow the denied ones.
+//!
+//! A *flow* has all connections of one client to one port. Broadcasts, scans, blocked addresses and the cluster's own connections are
+//! *noise*, which is only summed up in one line unless the user asks for it.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -14,7 +17,7 @@ use super::screen::{Mark, Screen, Tone};
 use super::table::{Cell, cell, plain};
 use super::words::{age, duration, many, number};
 
-/// The commands below the table, unless the view is wide.
+/// Upper limit for the suggested commands below the table, unless the view is wide.
 const REMEDIES_MAX: usize = 3;
 
 /// What the reader has asked for.
@@ -76,7 +79,7 @@ pub(crate) fn render(screen: Screen, traffic: &HostTraffic, wanted: &Wanted) -> 
         page.separate();
     }
 
-    // The broadcasts beyond the limit of the request are counted in the summary.
+    // The line about noise already counts the broadcasts that the response has left out, so they are not counted as further rows.
     let received = traffic.flows.iter().filter(|flow| flow.is_broadcast).count();
     let summarised = if wanted.has_noise { 0 } else { traffic.broadcasts.flows.saturating_sub(received) };
     let more = beyond_limit + traffic.more_flows.saturating_sub(summarised);
@@ -123,14 +126,14 @@ fn row(page: &Page, run: &Run, wanted: &Wanted) -> Vec<Cell> {
     let flow = &run.flow;
     let description = &flow.description;
 
-    // An end that is more than its name has its address already.
+    // The wide view adds the address to an end that is only a name. Any longer text has the address already.
     let end = |text: String, name: &Option<String>, address: IpAddr| {
         let needs_address = wanted.is_wide && name.as_ref() == Some(&text);
         plain(if needs_address { format!("{text} ({address})") } else { text })
     };
 
     let mut service = plain(ports(run));
-    // The name is that of the port. Whether this service listens there is not known.
+    // The name is only the usual one for this port. Whether that service listens there is not known.
     if wanted.is_wide
         && let Some(name) = &description.service
     {
@@ -147,7 +150,7 @@ fn row(page: &Page, run: &Run, wanted: &Wanted) -> Vec<Cell> {
     ]
 }
 
-/// An older node sends no words for people, so its flows have only their addresses and the names of their rules.
+/// The name of the client. An older node sends no names, so its flows show the address.
 pub(super) fn client(flow: &Flow) -> String {
     flow.description.client.clone().unwrap_or_else(|| flow.key.source.to_string())
 }
@@ -172,6 +175,8 @@ pub(super) fn port(flow: &Flow) -> String {
     }
 }
 
+/// The cell WHY: the verdict, the rule that has decided, and remarks. Without `names_verdict`, "denied" is omitted, because the table has
+/// only denied flows.
 fn why(page: &Page, flow: &Flow, names_verdict: bool) -> Cell {
     let Description { why, command, .. } = &flow.description;
     let is_command = why.is_some() && command.is_some() && flow.decision.check.is_none();
@@ -230,6 +235,7 @@ fn noise(traffic: &HostTraffic, hidden: &[&Flow], wanted: &Wanted) -> Vec<String
     parts
 }
 
+/// Adds the commands that would allow the denied flows: each remedy once, and at most `limit` of them.
 fn remedies(page: &mut Page, listed: &[Run], limit: usize) {
     let mut known = BTreeSet::new();
     for run @ Run { flow, .. } in listed {
@@ -239,7 +245,7 @@ fn remedies(page: &mut Page, listed: &[Run], limit: usize) {
             let connection = format!("{} from {}", ports(run), client(flow));
             remedy::show(page, &connection, text, advice);
 
-            // The same commands can admit several flows, of which only some have a program at their end.
+            // One remedy can admit several flows, which can have different obstacles, such as a port on which no program listens.
             let descriptions = listed.iter().map(|other| &other.flow.description);
             let admitted = descriptions.filter(|other| other.remedies() == flow.description.remedies());
             for obstacle in BTreeSet::from_iter(admitted.filter_map(|other| other.obstacle.as_ref())) {

@@ -1,4 +1,4 @@
-//! `history`: what people have done, as the commands that do it.
+//! The view of `history`: who has changed what and when. Each change is shown as the commands that would make it.
 
 use appliance_planner::{as_command, rollback};
 use appliance_resources::expiry::Time;
@@ -12,18 +12,19 @@ use super::table::{Cell, cell, plain};
 use super::words::since;
 use crate::change_number::shorten;
 
-/// How the name of a node begins as an author.
+/// The prefix of an author that is a node.
 const NODE: &str = "system:node:";
 
-/// The commands of one change, unless the view is wide.
+/// Upper limit for the commands that are shown for one change, unless the view is wide.
 const COMMANDS_MAX: usize = 5;
 
-/// Whether a node has made this revision by itself, for example to delete a rule that has ended. A join is what a person has done.
+/// Whether a node has made this revision by itself, for example to delete an expired rule. A join or a purge does not count, because a
+/// person has asked for it.
 pub(crate) fn is_bookkeeping(spec: &RevisionSpec) -> bool {
     spec.author.starts_with("system:") && !spec.is_join && !spec.is_purge
 }
 
-/// `current` is the revision of the store.
+/// The table of changes. `current` is the newest revision of the store, which is needed to shorten the numbers of changes.
 pub(crate) fn render(screen: Screen, revisions: &[Revision], current: u64, now: Time, is_wide: bool) -> Page {
     let mut page = Page::new(screen);
     if revisions.is_empty() {
@@ -134,8 +135,8 @@ fn phrase(change: &ObjectChange) -> Option<(String, String)> {
     Some((as_command::commands(vec![change], Time(0)).pop()?, phrase))
 }
 
-/// The default reason of `undo` and `rollback` has the API's word for a change. The history stores only the text of a reason, so this
-/// compares all of it, and any other reason stays as its author wrote it.
+/// A stored reason for display. The default reasons of `undo` and `rollback` say "revision", which becomes "change" here. The history
+/// stores only the text, so they are recognised by comparing all of it, and any other reason stays as its author wrote it.
 pub(crate) fn reason(stored: &str) -> String {
     match stored.split(' ').find_map(|word| word.parse().ok()) {
         Some(change) if stored == rollback::reason(change, true) => format!("undo change {change}"),

@@ -1,4 +1,4 @@
-//! `status --all`: one row for each host, those with problems first.
+//! The view of `status --all`: one row for each host, those with problems first.
 
 use appliance_analysis::exposure::HostExposure;
 use appliance_protocol::queries::exposure::ExposureStatus;
@@ -18,7 +18,7 @@ use crate::facts::{host, port_rows};
 
 const HEADINGS: [&str; 7] = ["HOST", "STATE", "ADDRESS", "SEEN", "OPEN TO ANYONE", "OPEN TO SOME", "LABELS"];
 
-/// The column of the last contact, and the width from which a screen always has it.
+/// The index of the column SEEN in `HEADINGS`, and the width of a screen from which that column is always shown.
 const SEEN: usize = 3;
 const WIDE_SCREEN: usize = 100;
 
@@ -41,7 +41,7 @@ pub(crate) fn render(
         hosts.iter().map(|host| row(&page, host, member(host), limit(PORTS_MAX))).collect();
     let mut headings = HEADINGS.to_vec();
 
-    // While all hosts answer, a narrow screen has a better use for that column.
+    // While all hosts answer, SEEN says "now" in each row, so a narrow screen leaves it out.
     if screen.width < WIDE_SCREEN && hosts.iter().all(|host| host.answered) {
         headings.remove(SEEN);
         rows.iter_mut().for_each(|row| drop(row.remove(SEEN)));

@@ -1,4 +1,4 @@
-//! The preview of an import, and the steps that switch the other firewall off.
+//! Shows the sections of `import` on a terminal: its preview, and the steps that switch the other firewall off.
 
 use appliance_importer::ShellLine;
 
@@ -23,7 +23,7 @@ pub(crate) fn render(screen: Screen, sections: &[Section]) -> Page {
     page
 }
 
-/// A comment stays on one line, because the rest of a wrapped comment would run when it is pasted.
+/// Adds one item. A shell line with a comment is never wrapped, because the rest of the comment would run as a command when it is pasted.
 fn add_item(page: &mut Page, item: &Item) {
     let line = match item {
         Item::Sentence(sentence) => return page.message(INDENT, sentence, Tone::Plain),

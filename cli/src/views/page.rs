@@ -1,6 +1,6 @@
-//! Lays out text for one screen: it wraps sentences between words, and keeps each command in a form that can be pasted.
+//! The `Page` to which every view writes. It wraps sentences between words, and keeps each command in a form that can be pasted.
 //!
-//! Hosts choose the names of their programs, and users their comments. So a [`Span`] replaces control characters, and only the page adds
+//! The names of programs and the comments of rules can contain anything. So a [`Span`] replaces control characters, and only the page adds
 //! escape sequences.
 
 use appliance_resources::Message;
@@ -18,7 +18,7 @@ pub(crate) const INDENT: usize = 2;
 /// The indentation of a text that does not fit in its column.
 pub(super) const SHALLOW: usize = 6;
 
-/// A longer title of a fact does not widen the column of the others.
+/// Upper limit for the width of the column with the titles of facts. A longer title does not widen it for the others.
 const TITLE_WIDTH_MAX: usize = 20;
 
 /// What a shell needs to continue a command on the next line.
@@ -28,7 +28,7 @@ const CONTINUATION: &str = " \\";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Span {
     text: String,
-    /// The web page gets the same field as in the parts of a message.
+    /// In JSON this is `style`, so that the web page can treat a span like a part of a `Message`.
     #[serde(rename = "style")]
     tone: Tone,
 }
@@ -76,7 +76,7 @@ impl Span {
         spans.collect()
     }
 
-    /// Backticks mark a command inside a sentence.
+    /// Splits a sentence into spans. Backticks mark a command inside it.
     fn of_prose(mut rest: &str, tone: Tone) -> Vec<Span> {
         let mut spans = Vec::new();
         while let Some((before, quoted)) = rest.split_once('`')
@@ -185,7 +185,7 @@ impl Page {
         self.text
     }
 
-    /// The columns that are free on the current line after this one.
+    /// The number of columns from this one to the right edge of the screen.
     pub(super) fn room_after(&self, column: usize) -> usize {
         self.screen.width.saturating_sub(column)
     }
@@ -224,6 +224,7 @@ impl Page {
         self.blanks = 0;
     }
 
+    /// Writes one line of a message. It is not wrapped if it is indented, begins with a command or with `#`, or has a verbatim part.
     fn write_line(&mut self, line: &[Run]) {
         let text: String = line.iter().map(|run| run.text.as_str()).collect();
         let stays_whole = (self.column == 0 && text.starts_with([' ', '\t', '#']))
@@ -258,7 +259,7 @@ impl Page {
         }
     }
 
-    /// A command begins on the first line that has room for all of it. If none has, its lines end with a backslash.
+    /// Writes a command on one line if it fits the current or the next one. Otherwise it is split into lines that end with a backslash.
     fn write_command(&mut self, command: &str, indent: usize) {
         let width = command.width();
         if !self.fits(width) {
@@ -291,6 +292,7 @@ impl Page {
         self.blanks = column;
     }
 
+    /// Appends the pending blanks and a text to the current line, without wrapping.
     fn push(&mut self, text: &str, tone: Tone) {
         let blanks = " ".repeat(std::mem::take(&mut self.blanks));
         self.column += blanks.len() + text.width();

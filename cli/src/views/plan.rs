@@ -1,4 +1,5 @@
-//! The plan of a change: one table for each group of hosts, with who reaches a service now and afterwards.
+//! The view of a plan, which says what a change opens and closes. Each group of hosts gets a table of who reaches a service now and
+//! afterwards.
 
 use appliance_analysis::exposure::HostExposure;
 use appliance_analysis::policy_tests::CaseReport;
@@ -96,7 +97,7 @@ impl PlanView<'_> {
         lines.iter().for_each(|line| page.paragraph(INDENT, line));
     }
 
-    /// A column without any text is left out.
+    /// The columns for these rows. A column without any text is left out.
     fn columns(self, rows: &[PlanRow]) -> Vec<Column<'_>> {
         let column = |heading, tone, text: fn(&PlanRow) -> &str| {
             let cells = Vec::from_iter([heading].into_iter().chain(rows.iter().map(text)));
@@ -115,7 +116,7 @@ impl PlanView<'_> {
     }
 }
 
-/// Each cell is wrapped inside its column, so that the two states of a service stay side by side.
+/// Adds the heading and the rows. Each cell is wrapped inside its column, so that NOW and AFTERWARDS stay side by side.
 fn add_rows(page: &mut Page, rows: &[PlanRow], mut columns: Vec<Column<'_>>) {
     narrow(&mut columns, page.room_after(FIRST_COLUMN));
 

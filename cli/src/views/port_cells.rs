@@ -1,4 +1,4 @@
-//! The cells that the tables of `status` and `report` share.
+//! The cells that the tables of `status` and `report` share: the clients of a port in the colour of its state, and the rule that decides.
 
 use appliance_resources::expiry::Time;
 
@@ -19,7 +19,7 @@ pub(super) fn state_cell(text: &str, state: PortState) -> Cell {
     }
 }
 
-/// A rule is followed by its comment, its end, and the reason why it has no effect.
+/// The cell for a reason: its text, followed by its comment, its expiry time, and remarks on why it has no effect.
 pub(super) fn reason_cell(reason: &Reason, now: Time) -> Cell {
     let mut cell = cell(&reason.text, if reason.is_command { Tone::Command } else { Tone::Plain });
 
@@ -38,7 +38,7 @@ pub(super) fn reason_cell(reason: &Reason, now: Time) -> Cell {
     cell
 }
 
-/// One line for each reason of a row. Only the first line has the cells of `start`.
+/// Spreads a row over one line for each of its reasons. Only the first line has the leading cells in `start`.
 pub(super) fn lines(start: Vec<Cell>, reasons: impl IntoIterator<Item = Vec<Cell>>) -> Vec<Vec<Cell>> {
     let blank = vec![Cell::new(); start.len()];
     let mut reasons = reasons.into_iter();

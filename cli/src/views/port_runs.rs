@@ -1,4 +1,6 @@
-//! Joins the flows that differ only in neighbouring ports, so that a client of a storage server fills one row instead of hundreds.
+//! Merges flows that differ only in consecutive ports into one *run*, such as `6800-6823/tcp`, for the table of `drops` and `flows`.
+//!
+//! A client of a storage server thus fills one row instead of hundreds.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +10,12 @@ use appliance_resources::command::RuleSpec;
 use appliance_resources::packet::WITH_PORTS;
 use appliance_resources::services::port_text;
 
-/// Two neighbouring ports are often two services.
+/// The minimum number of ports in a run. Two neighbouring ports are often two different services.
 const RUN_PORTS_MIN: usize = 3;
 
 /// One flow, or the sum of several.
 pub(super) struct Run {
-    /// It has the first port.
+    /// The flow to the first port, with the counts of the whole run.
     pub(super) flow: Flow,
     pub(super) last_port: u16,
 }
@@ -39,7 +41,7 @@ impl Run {
         }
         flow.description.service = None;
 
-        // The node has tested the rule for each single port, and the range admits just these.
+        // The node has tested its `allow` for each single port, so one `allow` for the range admits exactly the same connections.
         if let Some(rule) = rule_without_ports(flow) {
             flow.description.advice = Some(Remedy::allow(RuleSpec { ports: vec![ports], ..rule }));
         }
@@ -47,7 +49,7 @@ impl Run {
     }
 }
 
-/// Each run takes the place of its most important flow.
+/// Merges flows, which are sorted by importance, into runs. Each run takes the place of its most important flow.
 pub(super) fn join(flows: &[&Flow]) -> Vec<Run> {
     let mut sorted = Vec::from_iter(flows.iter().copied().zip(0_usize..));
     sorted.sort_by_key(|(flow, _)| (&flow.host, &flow.decision, flow.key));
@@ -63,6 +65,7 @@ pub(super) fn join(flows: &[&Flow]) -> Vec<Run> {
     runs.into_values().collect()
 }
 
+/// Whether `next` goes to the port after that of `one`, and would otherwise have the same row and the same advice.
 fn is_continued_by(one: &Flow, next: &Flow) -> bool {
     let is_next_port =
         WITH_PORTS.contains(&one.key.protocol) && one.key.port.checked_add(1) == Some(next.key.port);
@@ -86,7 +89,7 @@ fn is_continued_by(one: &Flow, next: &Flow) -> bool {
         && has_same_advice
 }
 
-/// The rest of the advice for a flow, if that is one `allow` for its port.
+/// If the advice for a flow is a single `allow` for its port: that rule without the port, so that the rules of two flows can be compared.
 fn rule_without_ports(flow: &Flow) -> Option<RuleSpec> {
     let advice = flow
         .description

@@ -1,4 +1,4 @@
-//! `status PORT`: the rows of one port, for each host.
+//! The view of `status PORT`: who can reach one port on each host, and by which rule.
 
 use appliance_analysis::exposure::HostExposure;
 use appliance_protocol::queries::exposure::ExposureStatus;
@@ -40,7 +40,7 @@ pub(crate) fn render(
         hosts::problems(&mut page, host);
     }
 
-    // The table does not subtract the blocks from its clients, and it has the rules of an open trial.
+    // The blocks and the trial qualify the table: its clients include blocked addresses, and its rules include those of an open trial.
     let mut facts = cluster_facts(status, now, BLOCKS_MAX);
     facts.retain(|fact| matches!(fact.kind, FactKind::Blocked | FactKind::Trial));
     page.facts(&facts);

@@ -1,4 +1,4 @@
-//! The commands that the node has tested for a denied connection.
+//! Shows a *remedy* in `drops`, `flows` and `trace`: the commands that would allow a denied connection. The node has tested them.
 
 use appliance_analysis::remedy::{Remedy, RemedyKind};
 use appliance_resources::Message;
@@ -6,7 +6,8 @@ use appliance_resources::Message;
 use super::page::{INDENT, Page};
 use super::screen::Tone;
 
-/// An older node sends only the `text` of one command, and does not say whether that command alone allows the connection.
+/// Adds the remedy for the described `connection`. An older node sends no `remedy`, but only the `text` of one command, and does not say
+/// whether that command alone allows the connection.
 pub(super) fn show(page: &mut Page, connection: &str, text: &str, remedy: Option<&Remedy>) {
     let start = Message::from(format!("To allow {connection}"));
     let Some(remedy) = remedy else {

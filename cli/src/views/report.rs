@@ -1,4 +1,4 @@
-//! `report`: the table of `status` without its closed ports, and with the author and the last use of each rule.
+//! The view of `report`: the table of `status` without its closed ports, and with the author and the last use of each rule.
 
 use appliance_analysis::access::AccessTable;
 use appliance_analysis::exposure::{HostExposure, LastChange, RuleUsage};

@@ -1,4 +1,4 @@
-//! `snapshot`: a saved file, what it contains, and what to do after a restore.
+//! The views of `snapshot save`, `snapshot status` and `snapshot restore`: the saved file, its contents, and the steps after a restore.
 
 use appliance_planner::text::quoted;
 use appliance_protocol::snapshot::{KeptHost, Restored, SnapshotSummary};
@@ -10,7 +10,7 @@ use super::page::{INDENT, Page, Span};
 use super::screen::{Mark, Screen, Tone};
 use super::words::number;
 
-/// Further hosts are only counted.
+/// Upper limit for the hosts that a line names. Further hosts are only counted.
 const HOSTS_MAX: usize = 20;
 
 /// What a backup needs besides the snapshot.

@@ -1,4 +1,6 @@
-//! `status` of one host: its state and its defaults, what is open to whom, and what is blocked.
+//! The view of `status` for one host: its state and its defaults, what is open to whom, and what is blocked.
+//!
+//! A *default* says what happens to a connection that no rule names, such as `Incoming: closed unless allowed`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +27,7 @@ use crate::facts::port_rows::{self, NOT_KNOWN, PortRow, PortState};
 use crate::facts::reason::{Reason, groups, incoming_rules, is_default, is_forwarded};
 use crate::facts::service_lines::ServiceLines;
 
-/// The rows of a table and the blocks, unless the view is wide.
+/// Upper limits for the rows of a table and for the blocks, unless the view is wide.
 const ROWS_MAX: usize = 30;
 pub(super) const BLOCKS_MAX: usize = 5;
 
@@ -38,7 +40,7 @@ const BY_POLICIES: &str = "by its policies";
 /// The sampled packets that a host has denied in the last hour, by protocol and port.
 pub(crate) type DeniedPackets = BTreeMap<(u8, u16), u64>;
 
-/// A wide view shortens no list.
+/// The whole view. With `is_wide`, no list is shortened.
 pub(crate) fn of_one_host(
     screen: Screen,
     status: &ExposureStatus,
@@ -71,7 +73,7 @@ pub(crate) fn of_one_host(
         facts.extend(ServiceLines { exposure: &host.exposure, limit: limit(BLOCKS_MAX) }.faults());
     }
 
-    // Unless policies decide, the head has the default for forwarded connections, so only its exceptions are news.
+    // The head already shows the default for forwarded connections, unless policies decide. The note then has only the exceptions.
     let [.., (_, forwarded, _)] = defaults(host);
     let network = host::network_facts(host, &nat_without_row(&host.exposure), limit);
     facts.extend(network.into_iter().filter(|fact| fact.kind != FactKind::Forwarding));
@@ -85,6 +87,7 @@ pub(crate) fn of_one_host(
     page
 }
 
+/// The lines of one row in the table of ports.
 fn lines_of(row: &PortRow<'_>, denied: &DeniedPackets, now: Time) -> Vec<Vec<Cell>> {
     let mut reasons = Vec::from_iter(row.reasons.iter().map(|reason| reason_cell(reason, now)));
 
@@ -106,7 +109,7 @@ fn lines_of(row: &PortRow<'_>, denied: &DeniedPackets, now: Time) -> Vec<Vec<Cel
     lines(start, reasons.into_iter().map(|reason| vec![reason]))
 }
 
-/// On a protected host, the tables already have the commands for NAT.
+/// The NAT rules that need a line of their own. On a protected host, the tables already have their commands.
 fn nat_without_row(exposure: &Exposure) -> Vec<ListedNat> {
     let rules = || exposure.endpoints.iter().flat_map(|endpoint| &endpoint.rules);
     let lacks_row = |nat: &&ListedNat| rules().all(|listed| listed.command.as_ref() != Some(&nat.rule));
@@ -184,6 +187,7 @@ pub(super) fn cluster_facts(status: &ExposureStatus, now: Time, blocks_max: usiz
     facts
 }
 
+/// The first lines: the state of the host with its labels, its defaults, and its problems.
 fn head(page: &mut Page, host: &HostExposure) {
     let (mark, _) = state(host.state().protection);
     let sentence = format!("{} is {}", host.name, host::summary(host));
@@ -197,7 +201,7 @@ fn head(page: &mut Page, host: &HostExposure) {
         spans.push(Span::new(format!("{direction}: "), Tone::Faint));
         spans.push(Span::new(format!("{default}   "), tone));
     }
-    // With long values, each direction has a line of its own.
+    // If the defaults do not fit on one line, each direction gets its own line, which is two spans.
     let fits = spans.iter().map(Span::width).sum::<usize>() <= page.screen().width;
     for line in spans.chunks(if fits { spans.len() } else { 2 }) {
         page.paragraph(INDENT, line);
@@ -208,7 +212,7 @@ fn head(page: &mut Page, host: &HostExposure) {
     }
 }
 
-/// What happens to a connection that no rule names, in each direction.
+/// For incoming, outgoing and forwarded connections: the name of the direction, its default, and the tone in which to show it.
 fn defaults(host: &HostExposure) -> [(&'static str, &'static str, Tone); 3] {
     let Exposure { endpoints, forwarding, .. } = &host.exposure;
     let state = host.state();
@@ -242,14 +246,14 @@ fn defaults(host: &HostExposure) -> [(&'static str, &'static str, Tone); 3] {
     [("Incoming", incoming, tone), ("Outgoing", outgoing, Tone::Plain), ("Forwarded", forwarded, Tone::Plain)]
 }
 
-/// Why connections fail that the table admits.
+/// Adds the reasons why some connections fail although the table admits them.
 pub(crate) fn remarks(page: &mut Page, host: &HostExposure) {
     for remark in &host.remarks {
         page.message(INDENT, format!("On {}, {}.", host.name, remark.text), Tone::Warning);
     }
 }
 
-/// The rules that have no row in the table.
+/// Adds a table for each type of rule that the table of ports lacks, such as outgoing rules.
 fn other_rules(page: &mut Page, host: &HostExposure, now: Time, rules_max: usize) {
     let endpoints = || host.exposure.endpoints.iter();
     let incoming = incoming_rules(&host.exposure);
@@ -268,7 +272,7 @@ fn other_rules(page: &mut Page, host: &HostExposure, now: Time, rules_max: usize
     for (heading, rules) in sections {
         let mut groups = groups(rules.into_iter().filter(|listed| !is_default(listed)));
 
-        // Both directions of a whole address have the same command.
+        // `port-forward any` has a rule for each direction. Both have the same command, which is shown once.
         let mut seen = BTreeSet::new();
         groups.retain(|group| {
             let RuleExposure { policy, command, rule, .. } = group[0];
@@ -297,7 +301,8 @@ fn say_more(page: &mut Page, more: usize) {
     }
 }
 
-/// What passes although the table does not have it. Outgoing exceptions matter only if that direction is restricted.
+/// The facts about what is open but has no row in the table, such as ping and the cluster's ports. Outgoing exemptions are shown only if
+/// that direction is restricted, or in the wide view.
 fn open_without_row(host: &HostExposure, standard: &[PortRow<'_>], is_wide: bool) -> Vec<Fact> {
     let exposure = &host.exposure;
     if host.state().is_unprotected() {

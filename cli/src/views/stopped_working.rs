@@ -1,4 +1,5 @@
-//! The lines about the connections that have stopped working during a trial. They arrive one by one, so they form no table.
+//! The lines with which a trial reports the connections that its change has stopped. They are printed as they arrive, so they form no
+//! table.
 
 use std::collections::BTreeMap;
 
@@ -48,7 +49,7 @@ pub(crate) fn not_checked(why: impl Into<Message>) -> Message {
     Message::from("Not checked for dropped connections: ").then(why)
 }
 
-/// `db1 does not answer, web1 is disarmed`.
+/// The hosts that could not be checked, each with the reason: `db1 does not answer, web1 is disarmed`.
 pub(crate) fn unknown_hosts(unknown: &BTreeMap<String, String>) -> String {
     first_names(unknown.iter().map(|(host, reason)| format!("{host} {reason}")), NAMED_MAX)
 }

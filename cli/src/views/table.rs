@@ -1,4 +1,5 @@
-//! A table that fits its screen. Nothing is cut off: a cell that is too wide for its column moves the rest of its row to the next line.
+//! Adds tables to a `Page`, with columns that fit the screen. Nothing is cut off: a cell that is too wide for its column moves the rest of
+//! its row to the next line.
 
 use unicode_width::UnicodeWidthStr;
 
@@ -8,7 +9,7 @@ use super::screen::Tone;
 /// Blanks between two columns.
 const GAP: usize = 2;
 
-/// A column that is narrower than this is no place to wrap a sentence, and the other columns give way until the last one has it.
+/// The narrowest column in which a sentence is wrapped. The other columns are narrowed until the last one has this width.
 const TEXT_WIDTH_MIN: usize = 20;
 
 /// The content of one cell.
@@ -49,7 +50,8 @@ impl Page {
     }
 }
 
-/// Narrows the widest columns until the last one has room, and further while that lets more rows fit on one line.
+/// The position at which each column begins. The widest columns are narrowed until the last one has room, and further while that lets more
+/// rows fit on one line.
 fn column_starts(headings: &[&str], rows: &[Vec<Cell>], screen_width: usize) -> Vec<usize> {
     let cell_widths =
         |column: usize| rows.iter().filter_map(move |row| row.get(column)).map(|cell| width(cell));
@@ -58,6 +60,7 @@ fn column_starts(headings: &[&str], rows: &[Vec<Cell>], screen_width: usize) -> 
         widest.max(headings[column].width())
     };
 
+    // `widths` has all columns but the last, which takes the remaining room and needs at least `last`.
     let mut widths: Vec<usize> = (0..headings.len()).map(|column| widest_below(column, usize::MAX)).collect();
     let last = widths.pop().unwrap_or_default().min(TEXT_WIDTH_MIN);
 
@@ -67,7 +70,7 @@ fn column_starts(headings: &[&str], rows: &[Vec<Cell>], screen_width: usize) -> 
             break;
         };
 
-        // A column of short cells stays as it is, because each narrower one would cost its rows a line.
+        // A column of short cells stays as it is, because narrowing it would cost its rows a further line.
         if widths[column] < TEXT_WIDTH_MIN {
             break;
         }

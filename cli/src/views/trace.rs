@@ -1,4 +1,7 @@
-//! `trace`: first the answer, then the closest rule and the command that would allow a denied connection.
+//! The view of `trace` and `trace --live`: first the verdict, then for a denied connection the closest rules and the command that would
+//! allow it.
+//!
+//! A *closest* rule allows the port, but does not match for another reason. A `Half` is what one endpoint on the way does with the packet.
 
 use appliance_analysis::evaluator::{Condition, EntityCondition};
 use appliance_analysis::tracer::{NoteKind, Remark};
@@ -21,10 +24,10 @@ use crate::facts::trace::{
     ENDED_ELSEWHERE, as_live, distinct_flags, not_enforced, remarks, way, without_verdict,
 };
 
-/// The rules that are named as the closest ones.
+/// Upper limit for the closest rules that are named.
 const CLOSEST_MAX: usize = 2;
 
-/// What was asked.
+/// The question that the user has asked.
 pub(crate) struct Asked<'a> {
     pub(crate) from: &'a str,
     pub(crate) to: &'a str,
@@ -63,6 +66,7 @@ pub(crate) fn render(
         page.message(0, warning, Tone::Warning);
     }
 
+    // An obstacle or a doubt about NAT comes before the verdict, and replaces it as the headline.
     let mut lead = Lead::Verdict;
     for remark in &answer.remarks {
         let text = match remark.kind {
@@ -74,6 +78,7 @@ pub(crate) fn render(
         lead = if answer.is_uncertain { Lead::Doubt } else { Lead::Obstacle };
     }
 
+    // Explain the endpoint that denies, or else the last one that has a deciding step.
     let denying = answer.halves.iter().find(|half| half.verdict == Verdict::Deny);
     let deciding = answer.halves.iter().rfind(|half| deciding_step(half).is_some());
     match (&answer.verdict, denying.or(deciding).or(answer.halves.last())) {
@@ -133,7 +138,7 @@ pub(crate) fn render_live(
     page
 }
 
-/// Whether a remark says that a connection fails although the verdict allows it. It then takes the place of the tick.
+/// Whether a remark says that a connection fails although the verdict allows it. The remark then replaces `✓ Allowed` as the headline.
 fn stops_allowed(answer: &Answer, remark: &Remark) -> bool {
     match remark.kind {
         NoteKind::ForeignDrop | NoteKind::Obstacle => true,
@@ -142,7 +147,7 @@ fn stops_allowed(answer: &Answer, remark: &Remark) -> bool {
     }
 }
 
-/// The notes below the answer. An older node has only those for programs.
+/// The notes below the answer. An older node sends no typed remarks, so its plain notes are shown.
 fn notes(answer: &Answer) -> Vec<&String> {
     if answer.remarks.is_empty() {
         return answer.notes.iter().collect();
@@ -165,7 +170,7 @@ fn headline(page: &mut Page, verdict: &OpenEnum<Verdict>, rest: Vec<Span>) {
     page.paragraph(0, &[vec![page.mark(mark), Span::new(word, mark.tone())], rest].concat());
 }
 
-/// An older node does not name the step.
+/// The step that has decided at an endpoint. An older node does not name it, so then it is the last step that allows or denies.
 fn deciding_step(half: &Half) -> Option<&Step> {
     match half.decided_by {
         Some(_) => half.deciding_step(),
@@ -177,7 +182,8 @@ fn is_final(action: Option<&OpenEnum<Action>>) -> bool {
     matches!(action, Some(OpenEnum::Known(Action::Allow | Action::Deny)))
 }
 
-/// Unless the verdict leads, the page has its headline already.
+/// Adds the decision of one endpoint: the verdict and its rule, the author of that rule, the closest rules and the remedy. The verdict is
+/// the headline only with `Lead::Verdict`, because the page otherwise has one already.
 fn decision(page: &mut Page, answer: &Answer, half: &Half, asked: &Asked<'_>, lead: Lead) {
     let step = deciding_step(half);
     let why = match (&half.why, step) {
@@ -234,8 +240,8 @@ fn decision(page: &mut Page, answer: &Answer, half: &Half, asked: &Asked<'_>, le
     }
 }
 
-/// If no rule allows the connection: the rules that allow its port, each with the reason why it does not match. If the client only lacks
-/// its protection, it can have the label of a rule, so that rule gets no reason.
+/// If no rule allows the connection: the rules that allow its port, each with the reason why it does not match. A client that only lacks
+/// its protection may well have the label that a rule selects, so such a rule gets no reason.
 pub(crate) fn closest(answer: &Answer, half: &Half, asked: &Asked<'_>) -> Vec<(Cell, Option<String>)> {
     let lacks_rule =
         deciding_step(half).is_some_and(|step| matches!(step.check, Some(Check::End | Check::EndOfTier)));

@@ -1,4 +1,4 @@
-//! The words that all views share: times and counts.
+//! Formats times and counts for all views, such as `5 min ago` or `1,669 hosts`.
 
 use appliance_resources::expiry::{EARLIEST, Time};
 
@@ -17,7 +17,7 @@ pub(crate) fn ago(seconds: u64) -> String {
     if seconds < NOW_SECONDS { "now".to_owned() } else { format!("{} ago", duration(seconds)) }
 }
 
-/// The age of a time in RFC 3339. If one of the two clocks is obviously wrong, it is the time itself.
+/// How long ago a time in RFC 3339 was. If that time or the clock of this machine is obviously wrong, the result is the time itself.
 pub(crate) fn since(time: &str, now: Time) -> String {
     match time.parse::<Time>() {
         Ok(then) if is_set(then) && then.0 <= now.0.saturating_add(NOW_SECONDS) => {
@@ -27,7 +27,7 @@ pub(crate) fn since(time: &str, now: Time) -> String {
     }
 }
 
-/// The time that is left until an end. `None` if this machine has no clock, or if the end has passed.
+/// The time that is left until `end`. `None` if the clock of this machine is not set, or if the end has passed.
 pub(crate) fn left(end: Time, now: Time) -> Option<String> {
     (is_set(now) && now < end).then(|| duration(end.0 - now.0))
 }
@@ -57,6 +57,7 @@ pub(crate) fn number(value: u64) -> String {
     if value < 1_000 { value.to_string() } else { format!("{},{:03}", number(value / 1_000), value % 1_000) }
 }
 
+/// Whether a time can come from a clock that is set, because it is not before the release of this program.
 fn is_set(time: Time) -> bool {
     time >= EARLIEST.into()
 }

@@ -1,4 +1,4 @@
-//! `token list`, `credential list` and `ca status`: what admits hosts and users to the cluster.
+//! The views of `token list`, `credential list` and `ca status`, which show what admits hosts and users to the cluster.
 
 use appliance_protocol::ca::CaStatus;
 use appliance_protocol::credentials::{CredentialInfo, TokenInfo};
@@ -115,7 +115,7 @@ pub(crate) fn authority(screen: Screen, status: &CaStatus) -> Page {
     page
 }
 
-/// `in 2 h`, or the time itself if this machine has no clock.
+/// An expiry time as `in 2 h`. It is the time itself if that has passed, or if the clock of this machine is not set.
 fn end(time: &str, now: Time) -> String {
     let left = time.parse().ok().and_then(|end| left(end, now));
     left.map_or_else(|| time.to_owned(), |left| format!("in {left}"))

@@ -1,4 +1,4 @@
-//! `cluster status`, `cluster check` and `node status`: whether the cluster is healthy, and what to do if it is not.
+//! The views of `cluster status`, `cluster check` and `node status`: whether the cluster is healthy, and what to do if it is not.
 
 use appliance_protocol::status::{ClusterStatus, MemberRole};
 use appliance_resources::Message;
@@ -9,10 +9,10 @@ use crate::views::page::{INDENT, Page, Span};
 use crate::views::screen::{Mark, Screen, Tone};
 use crate::views::words::many;
 
-/// The list of problems is shortened beyond this length, so it does not tell their number.
+/// Above this number the headline says only "many problems", because a longer list has been shortened.
 const PROBLEMS_COUNTED_MAX: usize = 20;
 
-/// `problems` are those of `cluster check`. `notes` are facts that the operator may have intended.
+/// The view of `cluster status`. `problems` are those that `cluster check` finds. `notes` are facts that the operator may have intended.
 pub(crate) fn status(
     screen: Screen,
     status: &ClusterStatus,
@@ -47,7 +47,7 @@ pub(crate) fn check(screen: Screen, status: &ClusterStatus, problems: &[Message]
     page
 }
 
-/// The node that has answered.
+/// The view of `node status`: the node that has responded, and then the health of its cluster.
 pub(crate) fn node(screen: Screen, status: &ClusterStatus, problems: &[Message]) -> Page {
     let mut page = Page::new(screen);
     let name = status.answering_name();
@@ -93,8 +93,8 @@ fn headline(page: &mut Page, status: &ClusterStatus, problems: &[Message]) {
     page.paragraph(0, &[page.mark(mark), Span::new(text, Tone::Strong)]);
 }
 
-/// The hosts whose state counts as no problem because it can be intended, such as an open interface, and those that have not
-/// returned after a recovery.
+/// The names of the hosts that are not known to be protected, although they count as no problem. Their state can be intended, as an open
+/// interface can, or they have not returned after a recovery.
 fn doubtful_hosts(status: &ClusterStatus) -> Option<String> {
     let doubtful = status.members.iter().filter(|member| members::state(member).0 != Mark::Protected);
     let names = doubtful.map(|member| &member.name).chain(status.not_returned.iter().map(|host| &host.name));

@@ -1,4 +1,4 @@
-//! `member list`: the hosts of the cluster, and how many of them may fail.
+//! The views of the `member` commands: the table of hosts, how many of them may fail, and the result of a change to a member.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::views::table::{Cell, cell, plain};
 use crate::views::words::{duration, many};
 use crate::views::{hosts, status};
 
-/// More replicas without a problem share one row of the summary.
+/// If more replicas than this have no problem, the summary only counts them.
 const REPLICAS_LISTED_MAX: usize = 5;
 
 /// Which members have a row.
