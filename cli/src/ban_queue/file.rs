@@ -59,7 +59,7 @@ impl Queue {
             .mode(0o600)
             .custom_flags(OFlags::NOFOLLOW.bits().cast_signed())
             .open(path)?;
-        // The node sends the commands with its own rights, so no other user may be able to add one.
+        // The node sends the commands with its own rights, so other users must not be able to add one.
         let metadata = file.metadata()?;
         if metadata.uid() != geteuid().as_raw() || metadata.mode() & 0o022 != 0 {
             return Err(io::Error::other("another user can write this file; delete it"));

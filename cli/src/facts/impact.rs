@@ -72,7 +72,7 @@ fn recent_flows(status: &TrafficStatus) -> Section {
     Section { title: "Flows of the last hour that would be denied", summary, rows: flow_lines(status) }
 }
 
-/// The number of recent flows that a change denies. It includes those that the response only counts, as it does all for the role `viewer`.
+/// The number of recent flows that a change denies. It includes those that the response only counts. The role `viewer` gets only a count.
 pub(crate) fn flow_count(status: &TrafficStatus) -> usize {
     status.traffic.flows.len().saturating_add(status.traffic.more_flows)
 }

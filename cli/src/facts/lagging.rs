@@ -45,8 +45,7 @@ impl Intent {
 
         match rule {
             _ if replaces || spec.instead_of.is_some() => Intent::Both,
-
-            // x
+            // Removing an `allow` closes traffic, and so does adding a `deny`.
             Some(rule) if spec.allow.is_some() == rule.remove => Intent::Closes,
             Some(_) => Intent::Opens,
             None if spec.block.is_some() => Intent::Closes,

@@ -3,7 +3,7 @@
 //! The clients of a row come only from the node's `AccessTable`. The host's list of rules adds authors and remarks. A rule that decides no
 //! connection gets a row without clients, so that the user can find and remove it.
 //!
-//! A port is *published* if NAT sends its connections to another address or port. The last row is that of *all other ports*.
+//! A port is *published* if NAT sends its connections to another address or port. One row stands for *all other ports*.
 
 use std::collections::{BTreeMap, BTreeSet};
 

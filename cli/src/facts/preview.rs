@@ -86,6 +86,7 @@ impl Preview {
 
                 lines.extend(line.map(|line| Fact { text: line.text.then(suffix), ..line }));
             }
+
             for service in services
                 .all()
                 .filter(|service| closes_for_guests(service) && service.forwarded_at.is_none())

@@ -1,6 +1,6 @@
 //! Rewrites alternative spellings of a command line into the form that the parser knows, such as `logs` into `drops`.
 //!
-//! The parser would refuse each of these spellings, so no valid command line changes its meaning here.
+//! Each of these spellings would otherwise be an error, so no valid command line changes its meaning here.
 
 use clap::{CommandFactory, Parser};
 
