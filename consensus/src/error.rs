@@ -1,4 +1,5 @@
-//! The errors of each operation, and the reasons why a member stops.
+//! The errors of the crate: one type for each operation of a member (propose, change the members, read, start), the errors of the log on
+//! disk, and the reasons why a member stops.
 
 use std::path::PathBuf;
 
@@ -194,7 +195,7 @@ impl From<WalError> for StopReason {
 /// An error of the log's disk.
 #[derive(Debug, thiserror::Error)]
 pub enum WalError {
-    /// The log is damaged or missing, or it exists in place of a new one.
+    /// The log is damaged or missing, or a new log was requested and one exists already.
     #[error("cannot open the log in {}: {reason}", .dir.display())]
     Open {
         /// The log's directory.

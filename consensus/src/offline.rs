@@ -77,7 +77,7 @@ pub fn replay<M: StateMachine>(config: &Config, machine: &mut M) -> Result<Repla
     })
 }
 
-/// The state machine panics if it fails. Here this becomes an error for the operator.
+/// Runs a call of the state machine, which panics if it fails, and turns that panic into an error for the operator.
 fn catch_failure(run: impl FnOnce()) -> Result<(), StartError> {
     catch_unwind(AssertUnwindSafe(run)).map_err(|panic| StartError::State(panics::message(&*panic)))
 }

@@ -9,8 +9,8 @@ use appliance_storage::{Command, Outcome, Revision, Store, inspect};
 
 use crate::{message::SnapshotBody, panics};
 
-/// Makes the state durable as it was when this was created. Then writes it to a file from which a member can repair a
-/// damaged state without its peers, and returns the size of the state in bytes.
+/// A job that saves the state as it was when the job was created. The job makes that state durable, and writes it to a file from which a
+/// member can repair a damaged state without its peers. It returns the size of the state in bytes.
 ///
 /// It runs on the export thread. On the raft thread a slow disk would make a leader miss its heartbeats.
 pub type Export = Box<dyn FnOnce() -> Result<u64, String> + Send>;
@@ -27,11 +27,12 @@ pub trait StateMachine: Send + 'static {
     /// The last applied entry; 0 in a new state.
     fn applied_index(&self) -> u64;
 
-    /// Applies entries in order, all or none, and returns one outcome for each. An empty command is an entry of
-    /// raft's own. The result need not be durable, because the log is replayed after a crash.
+    /// Applies entries, each given as its index and its command, in order and atomically. Returns one outcome for each. An empty command is
+    /// an entry of raft's own. The result need not be durable, because the log is replayed after a crash.
     fn apply(&mut self, batch: &[(u64, &[u8])]) -> Vec<Vec<u8>>;
 
-    /// Whether a replica may apply this command before its log has it on disk. A power cut then loses it until the next contact.
+    /// Whether a replica may apply this command before its log has it on disk. After a power cut, the replica then lacks the command until
+    /// it reaches the cluster again.
     fn is_short_lived(&self, _command: &[u8]) -> bool {
         false
     }
@@ -140,8 +141,8 @@ fn decode(index: u64, command: &[u8]) -> Option<Command> {
     if command.is_empty() {
         return None;
     }
-    // It was checked before it was proposed, so another version of this program wrote it. To skip it would make the
-    // members differ.
+    // The command was checked before it was proposed, so if it cannot be decoded, another version of this program wrote it. To skip it
+    // would make the members differ.
     Some(or_stop(&format!("cannot decode committed entry {index}"), Command::decode(command)))
 }
 

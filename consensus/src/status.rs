@@ -1,4 +1,4 @@
-//! The status of this member, and what it knows about the cluster.
+//! The status of this member, and what it knows about the cluster. Callers read it through the `Raft` handle.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -35,7 +35,8 @@ pub struct Status {
     pub is_replica: bool,
     /// The member that this replica follows now.
     pub source: Option<u64>,
-    /// This leader has applied all earlier changes of the members, so a node that is not among them is not in the group.
+    /// Whether this member leads and has applied all earlier changes of the members. Only then is it certain that a node outside of these
+    /// lists is not in the group.
     pub knows_members: bool,
     /// This member was removed from the cluster.
     pub removed: bool,
@@ -65,8 +66,8 @@ pub struct PeerStatus {
     pub snapshotting: bool,
 }
 
-/// The part of the status that changes only with the leader and the members. Tasks that always run wait for a change of this part,
-/// because the rest changes with every entry and every tick.
+/// The part of the status that rarely changes, mainly the leader and the members. Background tasks wait for a change of this part, because
+/// the whole status changes with every entry and every tick.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Roles {
     /// See [`Status::term`].
@@ -108,7 +109,7 @@ impl Status {
         self.leader == Some(self.node_id)
     }
 
-    /// The members of the raft group. A voter that becomes a learner can be among them twice.
+    /// The ids of the voters and learners. During a change of the members, an id can appear twice.
     pub fn group(&self) -> impl Iterator<Item = u64> {
         self.voters.iter().chain(&self.outgoing_voters).chain(&self.learners).copied()
     }

@@ -1,4 +1,5 @@
-//! Opens this host for a limited time, and closes it again.
+//! The emergency switch behind the commands `disarm` and `arm`: lets all packets pass on this host for a limited time, and enforces the
+//! policy again.
 //!
 //! This needs only the kernel: no daemon, no `nft` program and no disk. A rule of each stage accepts all
 //! packets while a set has members (`rule_renderer::disarm_rules`). The kernel removes the members when the time is over.

@@ -1,4 +1,5 @@
-//! A trial: a change of policy that this node enforces for a limited time, without a change of the store.
+//! The types that tell the dataplane about *trials*. A trial is a change of policy that reverts unless a user confirms it in time. The node
+//! enforces its objects on top of the stored policy, and the store gets them only on confirmation.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Encodes everything that the crate writes to disk and into the raft log: a format version, the kind of the value, and
-//! bincode.
+//! Encodes everything that the crate writes to disk and into the raft log. An encoded value has one byte for the format version, one for
+//! its `Kind`, and then its bincode.
 //!
 //! bincode cannot decode a struct that has changed. So a changed struct needs a new format version, and a version
 //! refuses the formats that it does not know. Decoding has a size limit, whatever lengths the input claims.

@@ -1,4 +1,5 @@
-//! The newest changes in memory, and the notification about new ones.
+//! Keeps the newest changes of the store in memory for the watchers, and wakes them when there are new ones. A `Change` has all events of
+//! one revision.
 //!
 //! Each watcher has its own position, and reads the changes after it from here or from the history. So a slow watcher
 //! needs no queue, and all watchers share one copy of each event.
@@ -27,6 +28,7 @@ pub(crate) struct Progress {
     pub(crate) stopped: bool,
 }
 
+/// The cache that all watchers of a store share.
 #[derive(Debug)]
 pub(crate) struct WatchCache {
     recent: RwLock<Changes>,
@@ -77,7 +79,7 @@ impl WatchCache {
         self.progress.send_modify(|progress| *progress = Progress { applied, revision, ..*progress });
     }
 
-    /// Starts again from another state. The changes in between are not in memory.
+    /// Empties the cache after the state was replaced by a snapshot, and notifies the watchers.
     pub(crate) fn reset(&self, progress: Progress) {
         {
             let mut recent = self.recent.write().unwrap_or_else(PoisonError::into_inner);
@@ -106,7 +108,7 @@ impl WatchCache {
         EventsAfter::Cached(recent.changes.iter().skip(skip).take(CHANGES_PER_PAGE).cloned().collect())
     }
 
-    /// Whether it has all changes after a revision, and they have at most this size.
+    /// Whether the cache has all changes after a revision, and their total size is at most `bytes_max`.
     pub(crate) fn has_few_changes(&self, after: Revision, bytes_max: usize) -> bool {
         let recent = self.recent.read().unwrap_or_else(PoisonError::into_inner);
         let count = recent.newest.0.saturating_sub(after.0) as usize;

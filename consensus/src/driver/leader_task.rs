@@ -10,7 +10,7 @@ use crate::driver::handle::Raft;
 
 /// A step that the leader repeats. [`Raft::repeat_as_leader`] runs it.
 pub trait LeaderTask {
-    /// What one step leaves for the next. It begins anew with each leadership, because other leaders have acted in between.
+    /// The state that one step passes to the next. It is reset when the member loses the leadership, because other leaders act in between.
     type State: Default;
 
     /// When the steps run.
@@ -26,9 +26,9 @@ pub trait LeaderTask {
 /// The time between the steps of a [`LeaderTask`]. A member that has waited for the leadership also waits this long before its first step.
 #[derive(Clone, Copy, Debug)]
 pub enum Pace {
-    /// From the start of one step to the start of the next. The first step is due at once, and missed steps are not made up for.
+    /// The time from the start of one step to the start of the next. The first step is due at once, and missed steps are skipped.
     Interval(Duration),
-    /// Before each step, from the end of the previous one.
+    /// The pause before each step, counted from the end of the previous step.
     Pause(Duration),
 }
 

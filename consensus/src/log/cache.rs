@@ -1,5 +1,5 @@
-//! The newest log entries in memory. They are read again soon after they were written: to apply them, and to send
-//! them to followers.
+//! A cache of the newest log entries. It saves reads from the disk, because an entry is needed again soon after it was written: the member
+//! applies it, and a leader sends it to the followers.
 
 use std::collections::VecDeque;
 

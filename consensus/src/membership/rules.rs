@@ -20,7 +20,7 @@ pub(crate) struct ClusterView {
     pub(crate) leader: u64,
     pub(crate) voters: BTreeSet<u64>,
     pub(crate) learners: BTreeSet<u64>,
-    /// Learners that an operator demoted. The autopilot does not promote them.
+    /// Learners that an operator has demoted. The `autopilot`, which promotes learners automatically, skips them.
     pub(crate) demoted: BTreeSet<u64>,
     /// The health of all other members.
     pub(crate) health: BTreeMap<u64, MemberHealth>,
@@ -29,9 +29,9 @@ pub(crate) struct ClusterView {
 /// The health of a member.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct MemberHealth {
-    /// It has answered the leader within an election timeout, and the data does not differ from the other members' data.
+    /// The member has answered the leader within an election timeout, and its data does not differ from the other members' data.
     pub(crate) healthy: bool,
-    /// It has almost all committed entries.
+    /// The member lags by at most `CAUGHT_UP_ENTRIES`.
     pub(crate) caught_up: bool,
     /// Ticks for which it has been silent during this leader's term.
     pub(crate) silent_ticks: u32,
@@ -112,6 +112,7 @@ pub(crate) fn decide(view: &ClusterView, change: MemberChange) -> Result<Decisio
     Ok(Decision::Propose(to_raft(&steps)))
 }
 
+/// One of raft's single changes, with the id of the member that it concerns.
 type Step = (ConfChangeType, u64);
 
 /// Splits a change into raft's steps, and refuses an impossible one.
@@ -156,6 +157,7 @@ fn steps(view: &ClusterView, change: MemberChange) -> Result<Vec<Step>, Refusal>
     }
 }
 
+/// Checks that a learner can become a voter.
 fn check_ready(view: &ClusterView, learner: u64) -> Result<(), Refusal> {
     if !view.is_healthy(learner) {
         return invalid(format!(

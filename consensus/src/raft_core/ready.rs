@@ -1,4 +1,4 @@
-//! Handles one `Ready` of raft in the only safe order.
+//! Handles one `Ready`: the batch of messages, new entries and committed entries that raft-rs hands to its caller. Only this order is safe:
 //!
 //! ```text
 //!  1 send             messages that need no entry on this member's disk, such as a leader's appends
@@ -27,6 +27,7 @@ use crate::raft_node::append_merge;
 use crate::state_machine::StateMachine;
 
 impl<M: StateMachine> RaftCore<M> {
+    /// Runs the eight steps of the file's header.
     pub(super) fn handle_ready(&mut self) -> Result<(), WalError> {
         let mut ready = self.node.ready();
         self.send_messages(ready.take_messages());
@@ -82,6 +83,7 @@ impl<M: StateMachine> RaftCore<M> {
         (self.send)(outgoing);
     }
 
+    /// Prepares a message of raft for the transport, and attaches the state to a snapshot message. `None` if the message is not sent.
     fn outgoing(&mut self, message: Message) -> Option<Outgoing> {
         let message = self.without_false_promise(message)?;
         if self.idle_heartbeats.skips(&message, self.node.log().last()) {
@@ -104,8 +106,8 @@ impl<M: StateMachine> RaftCore<M> {
         Some(Outgoing { to, payload: Payload::Snapshot { message, state } })
     }
 
-    /// Replaces the state by a received snapshot, in three durable steps. A crash between two of them leaves the old
-    /// state and log, or the new ones.
+    /// Replaces the state by a received snapshot, and returns whether `ready` had one. This takes three durable steps. A crash between two
+    /// of them leaves the old state and log, or the new ones.
     fn restore(&mut self, ready: &Ready) -> Result<bool, WalError> {
         let metadata = ready.snapshot().get_metadata();
         if metadata.index == 0 {
@@ -132,6 +134,7 @@ impl<M: StateMachine> RaftCore<M> {
         Ok(true)
     }
 
+    /// Writes the new entries and the hard state to the log.
     fn append(&mut self, ready: &Ready) -> Result<(), WalError> {
         match ready.hs() {
             Some(hard_state) if self.can_defer(ready.entries()) => {
@@ -147,7 +150,8 @@ impl<M: StateMachine> RaftCore<M> {
         }
     }
 
-    /// Whether this is a replica that may lose these entries in a power cut, because it can fetch them again.
+    /// Whether the write of these entries may be delayed (see `log::deferred`). Only a replica does this, and only for short-lived
+    /// commands: after a power cut, it fetches them again.
     fn can_defer(&self, entries: &[Entry]) -> bool {
         let is_short_lived = |entry: &Entry| is_command(entry) && self.machine.is_short_lived(&entry.data);
 
@@ -184,7 +188,7 @@ impl<M: StateMachine> RaftCore<M> {
         }
     }
 
-    /// If the leader has changed, commands that went to the old one may be lost, and open reads go to the new one.
+    /// Reacts to a change of the leader: commands that went to the old leader may be lost, and open reads are sent to the new one.
     pub(super) fn update_leader(&mut self) {
         let leader = self.node.leader();
         if !self.node.is_in_group() {

@@ -1,4 +1,5 @@
-//! The snapshot that is offered to followers, the transfers in progress, and received files.
+//! Tracks the snapshots of one member for `RaftCore`: the transfers in progress, the received files, and the *offer*. The offer is a
+//! snapshot that this member has taken, and keeps for a while for every follower that needs one.
 //!
 //! A leader sends nothing else to a member until it knows how the transfer of a snapshot ended. The transport always
 //! reports that, and it detects a stalled transfer. There is no time limit here, because a slow transfer that is aborted
@@ -14,8 +15,8 @@ use raft::eraftpb::SnapshotMetadata;
 
 use crate::message::SnapshotBody;
 
-/// How long one snapshot is offered. Followers that need one at about the same time get the same. The store cannot purge
-/// its history while a snapshot exists, so the offer must end.
+/// How long one snapshot is offered, so that followers that need one at about the same time share it. The offer must end, because the store
+/// cannot purge its history while a snapshot exists.
 const OFFER_TICKS: u32 = 300;
 
 /// The snapshots of one member.
@@ -52,7 +53,7 @@ impl Snapshots {
         self.offer.as_ref().filter(|offer| offer.index == index).map(|offer| offer.body.clone())
     }
 
-    /// A transfer has ended. Returns false if there was none.
+    /// Records the end of the transfer to `member`. Returns false if no transfer was in progress.
     pub(crate) fn sent(&mut self, member: u64) -> bool {
         self.sending.remove(&member)
     }

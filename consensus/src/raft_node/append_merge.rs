@@ -1,4 +1,4 @@
-//! Merges successive appends to the same member into one message.
+//! Merges successive `MsgAppend` messages to the same member into one, so that a leader sends fewer messages.
 //!
 //! Raft 0.7 has an option for this (`batch_append`), but it must stay off. It adds entries to an *empty* append
 //! without a check that they follow its index. After a rejected append they do not. The follower then acknowledges
@@ -12,6 +12,7 @@ use crate::config::MESSAGE_BYTES_MAX;
 
 /// Merges the appends. The order of the messages to each member stays the same.
 pub(crate) fn merge(messages: Vec<Message>) -> Vec<Message> {
+    // Each message is kept with its size in bytes.
     let mut merged: Vec<(Message, u64)> = Vec::with_capacity(messages.len());
     for mut message in messages {
         let bytes = u64::from(message.compute_size());

@@ -1,4 +1,4 @@
-//! Sends the log records of raft-rs from `slog` to `tracing`.
+//! Forwards the log output of raft-rs, which uses `slog`, to `tracing`, which the rest of the program uses.
 
 use std::fmt::{Arguments, Write};
 
@@ -26,6 +26,7 @@ impl Drain for ToTracing {
     }
 }
 
+/// Formats a record as its message, followed by `key=value` pairs.
 fn line(record: &Record<'_>, context: &OwnedKVList) -> String {
     let mut line = Line(record.msg().to_string());
     // Writing to a string cannot fail. A value that cannot be formatted is omitted.

@@ -1,16 +1,18 @@
-//! Clears a cache in raft-engine between two members.
+//! Clears the read cache of raft-engine whenever the simulation switches from one member to another.
 //!
-//! raft-engine caches the last block it read, per thread, by its position in a file but not by the file. A process
-//! has one log, so this matters only here: one thread reads many logs, and would read the entries of another member.
+//! raft-engine caches the last block that each thread has read, by its position but not by its directory. A real process has only one log.
+//! In the simulation, one thread reads many logs, and would get the entries of another member. So `clear_block_cache` reads a block from a
+//! dummy log, at a position that no member's log reaches.
 
 use raft::eraftpb::Entry;
 use tempfile::TempDir;
 
 use crate::log::wal::Wal;
 
-/// Bytes before the block in the other log. No log of a member is as long.
+/// The size of the first entry of the dummy log. It puts the second entry beyond the end of every member's log.
 const FILLER: usize = 2_000_000;
 
+/// The dummy log.
 struct OtherLog {
     wal: Wal,
     _folder: TempDir,

@@ -1,6 +1,8 @@
-//! Checks what must hold at every step of every schedule.
+//! Checks the guarantees of Raft during a simulated run: one leader for each term, equal committed entries on all members, no stale reads,
+//! and no lost writes.
 //!
-//! It checks only what members send, commit and answer.
+//! `Simulation` passes every raft message, every answer to a client and the state of each member to the `Checker`. Members, terms and log
+//! indexes are plain `u64`s, and each write is identified by a unique *number*.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -26,37 +28,38 @@ use crate::{
 struct SentRequest {
     request: Request,
     member: u64,
-    /// The newest entry in any earlier answer.
+    /// The highest log index that any client had seen in an answer when this request was sent.
     newest_known: u64,
-    /// The number of configurations that had been in force.
+    /// The length of `Checker::members` when this request was sent.
     configurations: usize,
     answer: Option<Answer>,
 }
 
-/// Everything that the members have guaranteed so far.
+/// What the members have sent, committed and answered so far. Nothing later may contradict it.
 pub(crate) struct Checker {
     history: History,
     /// The leader of each term.
     leaders: BTreeMap<u64, u64>,
-    /// The candidate for which a member voted in a term.
+    /// By member and term: the candidate for which the member voted.
     votes: BTreeMap<(u64, u64), u64>,
     /// The newest term of each member.
     terms: BTreeMap<u64, u64>,
     /// By index and term: the term of the previous entry, and the fingerprint of this one.
     entries: HashMap<(u64, u64), (u64, u64)>,
-    /// The term and the fingerprint of each committed entry.
+    /// By index: the term and the fingerprint of each committed entry.
     committed: BTreeMap<u64, (u64, u64)>,
-    /// The members from an entry on, in ascending order.
+    /// Each configuration so far, with the index of the entry that created it, in ascending order.
     members: Vec<(u64, Members)>,
     /// The last entry whose changes are in `members`.
     checked: u64,
     /// Committed entries after `checked`.
     unchecked: BTreeMap<u64, Entry>,
     requests: Vec<SentRequest>,
-    /// Commands that were refused, and the entries of those that were acknowledged.
+    /// The numbers of the refused writes.
     refused: BTreeSet<u64>,
+    /// By number: the log index of each acknowledged write.
     acknowledged: BTreeMap<u64, u64>,
-    /// The newest entry in any answer.
+    /// The highest log index in any answer.
     newest_known: u64,
 }
 
@@ -104,7 +107,7 @@ impl Checker {
         self.acknowledged.contains_key(&number)
     }
 
-    /// The entry with which an injected bug answers a write that has no result yet.
+    /// A plausible log index for a write whose result is unknown. The injected bug `UncertainIsDone` answers with it.
     pub(crate) fn likely_entry(&self, request_id: usize) -> u64 {
         let known = match self.requests[request_id].request {
             Request::Write(number) => self.history.index_of(number),
@@ -123,7 +126,7 @@ impl Checker {
         &self.members[at.max(1) - 1].1
     }
 
-    /// Checks an answer.
+    /// Checks the answer to a client against the earlier answers and the applied commands.
     pub(crate) fn check_answer(&mut self, request_id: usize, answer: &Answer) -> CheckResult {
         let SentRequest { request, member, newest_known, answer: before, .. } =
             &mut self.requests[request_id];
@@ -175,8 +178,8 @@ impl Checker {
         }
     }
 
-    /// A change that was answered as done was in force at some time since the request. A member whose addition was
-    /// always refused was never a member.
+    /// Checks the changes of the members. A change that was answered as done must have been in force at some time since its request. A node
+    /// whose addition was always refused must never have been a member.
     fn check_changes(&self) -> CheckResult {
         let mut may_be_members = self.members[0].1.all();
         for sent in &self.requests {
@@ -228,7 +231,7 @@ impl Checker {
         }
     }
 
-    /// Checks a message.
+    /// Checks a sent raft message: a term has one leader, a member votes once in a term, and logs match.
     pub(crate) fn check_message(&mut self, message: &Message) -> CheckResult {
         use MessageType::{MsgAppend, MsgHeartbeat, MsgRequestVote, MsgRequestVoteResponse, MsgSnapshot};
         let (from, term) = (message.from, message.term);
@@ -259,7 +262,7 @@ impl Checker {
         Ok(())
     }
 
-    /// Entries with the same index and term are equal, and so are all entries before them.
+    /// Checks Raft's Log Matching property: entries with the same index and term are equal, and so are all entries before them.
     fn check_entries(&mut self, message: &Message) -> CheckResult {
         let mut before = message.log_term;
         for entry in message.get_entries() {
@@ -301,6 +304,7 @@ impl Checker {
         }
     }
 
+    /// Checks that the newly committed entries of a member equal those that other members have committed.
     fn check_commit(&mut self, process: &mut Process, status: &Status) -> CheckResult {
         let log = process.core.node.log();
         let from = (process.checked_commit + 1).max(status.first);
@@ -343,6 +347,7 @@ impl Checker {
         Ok(())
     }
 
+    /// Compares raft's configuration on a member with the model, as of the member's last applied entry.
     fn check_members(&self, process: &Process, member: u64) -> CheckResult {
         let applied = process.core.machine.applied_index();
         if applied == 0 || applied > self.checked {
@@ -358,8 +363,8 @@ impl Checker {
         Ok(())
     }
 
-    /// Checks at the end that acknowledged writes exist and refused ones do not. If the cluster works, every request
-    /// has an answer.
+    /// Checks at the end that acknowledged writes exist and refused ones do not. If `works` says that the cluster still has a quorum, every
+    /// request must also have an answer.
     pub(crate) fn check_end(&self, works: bool) -> CheckResult {
         for (number, index) in &self.acknowledged {
             if self.history.index_of(*number) != Some(*index) {

@@ -1,8 +1,8 @@
-//! A disk in memory that loses data that was not synced.
+//! The disk of a simulated member. It is in memory, and a power cut loses data that was not synced.
 //!
-//! It counts its steps, so that a test can cut the power at any of them. After the cut the member still runs, but
-//! nothing that it writes, sends or answers has an effect. Of each write since the last sync, the cut leaves all,
-//! some or no sectors. A file that was never synced may disappear, and a deleted file may return.
+//! The disk counts *steps* (writes, syncs, messages and transactions), so that a test can cut the power before any of them. After the cut
+//! the member still runs, but nothing that it writes, sends or answers has an effect. Of each write since the last sync, the cut leaves
+//! all, some or no sectors. A file that was never synced may disappear, and a deleted file may return.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -32,6 +32,7 @@ struct DiskState {
     steps: u64,
     /// The step before which the power is cut.
     cut_at: Option<u64>,
+    /// What the power cut has left. `None` while the power is on.
     after_cut: Option<Image>,
     rng: Rng,
     syncs: u64,
@@ -43,11 +44,15 @@ struct DiskState {
 
 #[derive(Clone, Default)]
 struct File {
+    /// The content that a read returns.
     bytes: Vec<u8>,
+    /// The content that survives every power cut.
     durable: Vec<u8>,
+    /// The writes since the last sync.
     pending: Vec<Write>,
     /// Injected bug: what the last sync should have written.
     unsynced: Vec<Write>,
+    /// Whether the file was ever synced. If not, a power cut can remove it.
     synced: bool,
 }
 
@@ -117,7 +122,7 @@ impl Disk {
         lock(&self.0)
     }
 
-    /// Lets every sync fail, or no longer.
+    /// Sets whether every sync fails.
     pub(crate) fn set_sync_fails(&self, fails: bool) {
         self.state().sync_fails = fails;
     }
@@ -290,6 +295,7 @@ impl File {
     fn after_power_cut(&self, rng: &mut Rng) -> Vec<u8> {
         let mut bytes = self.durable.clone();
         let pending = self.unsynced.iter().chain(&self.pending);
+        // None of the pending writes survive, or all of them, or random sectors.
         match rng.below(4) {
             0 => {}
             1 => pending.for_each(|write| write.apply(&mut bytes)),
@@ -311,6 +317,7 @@ impl Write {
         }
     }
 
+    /// Applies each sector of a write, or a whole change of the size, with a probability of one half.
     fn apply_partly(&self, bytes: &mut Vec<u8>, rng: &mut Rng) {
         let Write::At(at, written) = self else {
             if rng.percent(50) {

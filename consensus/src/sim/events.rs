@@ -1,17 +1,17 @@
-//! The future events of a schedule, by time. Events with the same time keep their order.
+//! The event queue of the simulation, ordered by simulated time in milliseconds. Events with the same time keep their order.
 
 use std::collections::BTreeMap;
 
 use super::process::Input;
 
-/// An event.
+/// Something that happens at a simulated time. The first field is the id of the member.
 #[derive(Debug)]
 pub(crate) enum Event {
     /// A member receives an input.
     Arrive(u64, Box<Input>),
     /// A member processes its inputs, and a tick if it is due.
     Wake(u64),
-    /// The export of a member has ended. The second number is that of the start in which it began.
+    /// The export of a member has ended. The second field is `Member::starts` when the export began, so that a later process ignores it.
     Exported(u64, u64),
     /// A member starts.
     Restart(u64),
@@ -24,7 +24,7 @@ pub(crate) enum Event {
 /// All future events.
 #[derive(Default)]
 pub(crate) struct Events {
-    /// By time and order.
+    /// The events by their time, and then by the order in which they were pushed.
     events: BTreeMap<(u64, u64), Event>,
     order: u64,
 }

@@ -1,4 +1,5 @@
-//! The faults and the client requests of a schedule, and the recovery after the last fault.
+//! The random events of a simulated run: client requests, and faults such as power cuts, partitions and lost disks. After the last fault,
+//! `end_faults` checks that the cluster recovers.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +18,7 @@ use crate::{
 /// A planned power cut happens within this many steps of the disk.
 const CUT_WITHIN: u64 = 80;
 
-/// Members in one schedule. The search for disjoint quorums tries all their subsets.
+/// Upper limit for the members of one run, because the search for disjoint quorums tries all their subsets.
 const MEMBERS_MAX: u64 = 9;
 
 /// Election timeouts within which the cluster recovers after the last fault.
@@ -54,6 +55,7 @@ impl Simulation<'_> {
             self.request_change(victim);
             return Ok(());
         }
+        // The width of each range is the weight of its fault.
         match self.rng.below(90) {
             0..=24 => self.cut_soon(victim),
             25..=34 => {
@@ -86,6 +88,7 @@ impl Simulation<'_> {
         Ok(())
     }
 
+    /// Plans a power cut for a random later step, so that it can hit the middle of a write.
     fn cut_soon(&mut self, victim: u64) {
         let steps = self.rng.below(CUT_WITHIN);
         self.trace(|| format!("fault: power of {victim} will be cut in {steps} steps"));
@@ -100,6 +103,7 @@ impl Simulation<'_> {
         self.arrive(victim, Input::Stop);
     }
 
+    /// Freezes the process of a member for up to three seconds.
     fn pause(&mut self, victim: u64) {
         let pause = self.rng.pick(&[100, 1_000, 3_000]).unwrap_or(100);
         let until = self.now + self.rng.between(1, pause);
@@ -109,6 +113,7 @@ impl Simulation<'_> {
         }
     }
 
+    /// Changes the speed of a member's clock and of its disk.
     fn change_clock(&mut self, victim: u64) {
         let length = self.rng.pick(&[TICK / 3, TICK, TICK, TICK * 3]).unwrap_or(TICK);
         let sync_time = self.rng.pick(&[0, 5, 50, 500, 5_000]).unwrap_or(0);
@@ -172,7 +177,7 @@ impl Simulation<'_> {
         next
     }
 
-    /// Ends all faults. All members must start, agree, and answer.
+    /// Ends all faults, and checks that all members start, reach the same state and answer requests.
     pub(crate) fn end_faults(&mut self) -> CheckResult {
         self.trace(|| "the faults end".to_owned());
         self.faults_ended = true;
@@ -199,7 +204,7 @@ impl Simulation<'_> {
             let recovered = self.wait(RECOVERY_ELECTIONS, "the cluster did not recover", |simulation| {
                 simulation.difference()
             });
-            // An earlier request may add a lost member.
+            // A request from before may have added a member whose disk is lost. Then the loop removes that member too.
             if recovered.is_ok() || !self.checker.members().all().iter().any(|id| self.members[id].lost) {
                 recovered?;
                 return self.check_service();
@@ -232,7 +237,8 @@ impl Simulation<'_> {
         }
     }
 
-    /// Waits until `problem` returns `None`.
+    /// Runs the simulation until `problem` returns `None`. After `elections` election timeouts, it fails with a text that begins with
+    /// `awaited`.
     fn wait(
         &mut self,
         elections: u64,

@@ -18,13 +18,13 @@ type RealFile = <DefaultFileSystem as FileSystem>::Reader;
 /// Chooses the file system by the directory.
 pub(crate) struct TestFiles;
 
-/// A file.
+/// An open file, as raft-engine holds it.
 pub(crate) enum TestHandle {
     Real(Arc<RealHandle>),
     Simulated(SimulatedFile),
 }
 
-/// A position in a file.
+/// The reader or writer of a file, with its position.
 pub(crate) enum TestFile {
     Real(RealFile),
     Simulated(SimulatedFile),

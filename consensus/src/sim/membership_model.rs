@@ -1,6 +1,7 @@
-//! A model of the cluster's members that shares no code with raft.
+//! A model of the cluster's configuration (its voters and learners) that shares no code with raft.
 //!
-//! It applies the changes in the committed log, and checks that no change allows two leaders at once.
+//! The `checker` applies the changes in the committed log to this model. It compares the result with raft's configuration on each member,
+//! and checks that no change allows two leaders at once.
 
 use std::collections::BTreeSet;
 
@@ -36,14 +37,14 @@ impl Members {
         [&self.voters, &self.outgoing, &self.learners, &self.next].into_iter().flatten().copied().collect()
     }
 
-    /// Whether these members are a quorum.
+    /// Whether `ids` are a quorum. A joint configuration needs a majority of both the old and the new voters.
     pub(crate) fn is_quorum(&self, ids: &BTreeSet<u64>) -> bool {
         let has_majority =
             |set: &BTreeSet<u64>| set.is_empty() || set.intersection(ids).count() > set.len() / 2;
         !self.voters.is_empty() && has_majority(&self.voters) && has_majority(&self.outgoing)
     }
 
-    /// Whether the members are as this change requests.
+    /// Whether the result that `change` requests is in force.
     pub(crate) fn fulfil(&self, change: MemberChange) -> bool {
         let learns = |id: &u64| self.learners.contains(id) || self.next.contains(id);
         match change {
@@ -67,9 +68,11 @@ impl Members {
         self.changed(&change).unwrap_or_else(|| self.clone())
     }
 
+    /// The members after a change, or `None` if raft refuses it.
     fn changed(&self, change: &ConfChangeV2) -> Option<Members> {
         let mut members = self.clone();
         let explicit = change.get_transition() != ConfChangeTransition::Auto;
+        // An empty change leaves the joint configuration.
         if change.get_changes().is_empty() && !explicit {
             members.outgoing.clear();
             members.learners.append(&mut members.next);
@@ -103,7 +106,7 @@ impl Members {
         }
     }
 
-    /// Two sets without a common member, a quorum before the change and a quorum after it.
+    /// Searches for a quorum before a change and a quorum `after` it that have no member in common. Such a pair could elect two leaders.
     pub(crate) fn disjoint_quorums(&self, after: &Members) -> Option<(BTreeSet<u64>, BTreeSet<u64>)> {
         let all: Vec<u64> = self.all().union(&after.all()).copied().collect();
         (0..1_u32 << all.len()).find_map(|mask| {

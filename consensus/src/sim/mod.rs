@@ -1,9 +1,10 @@
 //! Deterministic simulation: whole clusters in one thread, on disks and a network that fail.
 //!
-//! Each member runs the real code: `RaftCore`, raft, the log, raft-engine. The [`disk`], the [`state_machine`], the
-//! [`network`], the clients and the clock are simulated. Nodes outside of the raft group are [`replicas`]. A seed determines the whole [`schedule`]. The [`checker`]
-//! looks at every step. Some tests inject a bug ([`schedule::InjectedBug`]), which the checker must find.
-//! [`reverts`] has schedules of its own, in which members return with older copies of their disks.
+//! Each member runs the real code: `RaftCore`, raft, the log and raft-engine. The [`disk`], the [`state_machine`], the [`network`], the
+//! clients and the clock are simulated. Nodes outside of the raft group are [`replicas`]. One run, with its settings, requests and faults,
+//! is a [`schedule`], and a seed determines all of it. The [`checker`] looks at every step. Some tests inject a bug
+//! ([`schedule::InjectedBug`]), which the checker must find. [`reverts`] has schedules of its own, in which members return with older
+//! copies of their disks.
 //!
 //! `SIM_SEED=7 cargo test -p appliance-consensus sim` runs one schedule and prints its trace. `SIM_SEEDS=100000` runs
 //! this many schedules.
@@ -48,7 +49,7 @@ use statistics::Statistics;
 /// Schedules in one test run, unless `SIM_SEEDS` is set.
 const SEEDS: u64 = 100;
 
-/// So many schedules must reach each situation that the statistics count. `make test-all` runs them.
+/// A run of at least this many schedules must also reach each situation that the statistics count. `make test-all` makes such a run.
 const LONG_RUN: u64 = 2_000;
 
 /// Schedules within which an injected bug must be found.

@@ -32,6 +32,7 @@ impl LinkConditions {
 /// The links between the members.
 pub(crate) struct Network {
     pub(crate) conditions: LinkConditions,
+    /// The links that deliver nothing, as pairs of sender and receiver.
     cut: BTreeSet<(u64, u64)>,
     rng: Rng,
 }
@@ -97,6 +98,7 @@ impl Network {
         }
     }
 
+    /// Cuts all links between `side` and the other members, except those of the member `bridge`.
     fn split(&mut self, members: &[u64], side: &BTreeSet<u64>, bridge: Option<u64>) {
         for from in members {
             for to in members {

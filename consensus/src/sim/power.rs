@@ -1,4 +1,4 @@
-//! Starts the members of a simulation, and cuts their power.
+//! The part of `Simulation` that starts the process of a member, cuts its power, and starts it again from what its disk has kept.
 
 use std::collections::VecDeque;
 
@@ -61,6 +61,7 @@ impl Simulation<'_> {
         let state_machine = TestStateMachine::open(id, disk.clone(), self.history.clone(), wrong_from);
         let initial_voters: Vec<u64> = (1..=self.schedule.voters).collect();
         let initial_voters = if id <= self.schedule.voters { &initial_voters[..] } else { &[] };
+        // The third argument is the incarnation, a number that is unique for each start of each member.
         let process = Process::start(&config, initial_voters, id << 32 | member.starts, disk, state_machine)
             .map_err(|error| format!("member {id} does not start: {error}"))?;
         member.tick_due = self.now + member.tick_length;

@@ -1,4 +1,4 @@
-//! One process of a member, from its start to the power cut.
+//! The process of one simulated member, from its start to its power cut.
 //!
 //! It runs a whole `RaftCore` over the real log on a simulated disk, and does what the driver thread does.
 
@@ -30,6 +30,7 @@ use crate::{
 /// A client request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Request {
+    /// Writes the command with this unique number.
     Write(u64),
     Read,
     Leader(LeaderRequest),
@@ -38,6 +39,7 @@ pub(crate) enum Request {
 /// An input of a member.
 #[derive(Clone, Debug)]
 pub(crate) enum Input {
+    /// A message from another member.
     Step {
         from: u64,
         payload: Payload,
@@ -96,10 +98,10 @@ pub(crate) enum Answer {
     Dropped,
 }
 
-/// Returns the answer to a client when it has arrived.
+/// Polls for the answer to a client. `None` until it has arrived.
 type PendingAnswer = Box<dyn FnMut() -> Option<Answer> + Send>;
 
-/// The clients of one process by request, and their answers.
+/// The waiting and the answered requests of one process, each with its request id.
 #[derive(Default)]
 struct Clients {
     waiting: Vec<(usize, PendingAnswer)>,
@@ -114,10 +116,11 @@ pub(crate) struct Process {
     sent: Arc<Mutex<Vec<Outgoing>>>,
     export: Option<Export>,
     dir: PathBuf,
+    /// Counts the received messages, to give each snapshot file a name of its own.
     received: u64,
-    /// The current connection of this replica to its source.
+    /// The number of this replica's current connection to its source.
     session: u64,
-    /// Ticks that are left to transfer the leadership, when it stops.
+    /// After a request to stop: the ticks that are left to transfer the leadership.
     stopping: Option<u32>,
     /// The last committed entry that the checker has seen here.
     pub(crate) checked_commit: u64,
@@ -237,7 +240,7 @@ impl Process {
     fn handle(&mut self, input: Input) {
         match input {
             Input::Step { from, payload } => self.step(from, payload),
-            // Both can arrive too late, from an earlier connection.
+            // A `Source` or an `Update` can arrive late, from an earlier connection, and is then ignored.
             Input::Source { session, source } if session >= self.session => {
                 // Nothing arrives on a connection that has ended.
                 self.session = session + u64::from(source.is_none());
@@ -282,8 +285,8 @@ impl Process {
         }
     }
 
-    /// Adds a client that waits for an answer, and returns the sender for it. After the error `uncertain` the request may
-    /// still have an effect.
+    /// Adds a client that waits for an answer, and returns the sender for it. `done` converts a success. `uncertain` is the one error after
+    /// which the request may still have an effect.
     fn add_client<T: Send + 'static, E: Display + PartialEq + Send + 'static>(
         &mut self,
         request_id: usize,
@@ -317,7 +320,7 @@ impl Drop for Process {
     }
 }
 
-/// Each message is a step, so the power can fail between two messages.
+/// Collects the messages of a member in `sent`. Each message is a step of the disk, so the power can fail between two messages.
 fn sender(disk: Disk, sent: Arc<Mutex<Vec<Outgoing>>>) -> Sender {
     Box::new(move |messages| {
         for message in messages {

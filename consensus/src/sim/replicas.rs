@@ -1,7 +1,7 @@
-//! The connections of replicas to the members that they follow.
+//! Simulates the connections of replicas, the nodes outside of the raft group.
 //!
-//! Each node outside of the raft group follows a random member of it. A connection delivers everything in order. When it
-//! loses a message it ends, and the replica connects to another member.
+//! Each replica gets the log from a random member of the group, its *source*. Their connection, a `Session`, delivers everything in order.
+//! When the network loses a message, the session ends, and the replica chooses a source again.
 
 use super::{
     block_cache::clear_block_cache,
@@ -40,7 +40,7 @@ impl Simulation<'_> {
         self.arrive_later(id, delay, Input::Source { session: number, source: Some(source) });
     }
 
-    /// The leader rejects the connection of a node that has not applied its removal from the group.
+    /// If a node was removed from the group but has not applied its removal, lets the leader tell it, as the transport does.
     fn reject_former_member(&mut self, id: u64) {
         let Some(leader) = self.leader() else { return };
         let Some(process) = &self.members[&leader].process else { return };
@@ -89,14 +89,14 @@ impl Simulation<'_> {
         self.arrive_later(id, delay, Input::Update { session: number, from, payload });
     }
 
-    /// The connection of a replica has ended.
+    /// Ends the connection of a replica, and tells the replica.
     fn end_session(&mut self, id: u64) {
         if let Some(session) = self.sessions.remove(&id) {
             self.arrive_later(id, 1, Input::Source { session: session.number, source: None });
         }
     }
 
-    /// The process of a node has ended, and with it its connections.
+    /// Ends all connections of a node whose process has ended.
     pub(super) fn end_sessions_of(&mut self, id: u64) {
         self.sessions.remove(&id);
         let replicas = self.sessions.iter().filter(|(_, session)| session.source == id);

@@ -1,8 +1,8 @@
-//! Voters return with an older image of their disks, as after a revert of a virtual machine.
+//! Simulates voters that return with an older image of their disks, as after a virtual machine is reverted to a snapshot.
 //!
-//! This breaks Raft's assumptions, so the guarantees of [`super::checker`] do not hold: a majority can lose committed writes. What
-//! must hold is that no node goes on with other data than its leader. It stops as diverged, also if nobody writes any more.
-//! The network here loses nothing, and all nodes tick together.
+//! This breaks Raft's assumptions, so the guarantees of [`super::checker`] do not hold: a majority can lose committed writes. The tests
+//! check a weaker guarantee: a node whose data differs from its leader's stops as diverged, even if no further write follows. The network
+//! here loses nothing, and all nodes tick together.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -21,6 +21,7 @@ use crate::state_machine::StateMachine;
 
 const SEEDS: u64 = 60;
 
+/// The ids of the two nodes that are no voters.
 const LEARNER: u64 = 8;
 const REPLICA: u64 = 9;
 
@@ -30,6 +31,7 @@ const SETTLE_TICKS: u32 = 100;
 /// A log file is allocated in advance. With the default size, each start would copy and search megabytes of zeros.
 const WAL_FILE_BYTES: u64 = 16 * 1_024;
 
+/// One or three voters, a learner and a replica.
 struct Cluster<'a> {
     folder: &'a Path,
     rng: Rng,
@@ -131,6 +133,7 @@ impl<'a> Cluster<'a> {
         }
     }
 
+    /// Lets this many ticks pass on all running nodes.
     fn pass(&mut self, ticks: u32) {
         for _ in 0..ticks {
             for id in self.running.keys().copied().collect::<Vec<u64>>() {
@@ -175,7 +178,7 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// Returns whether there is a leader to compare the nodes with.
+    /// Asserts that every running node has the data of the leader. Returns false if there is no leader to compare with.
     fn assert_same_data(&self, seed: u64) -> bool {
         let Some(leader) = self.leader() else { return false };
         let wanted = self.running[&leader].core.machine.history_hash();
@@ -193,7 +196,7 @@ impl<'a> Cluster<'a> {
     }
 }
 
-/// Returns whether the schedule has ended with a leader and with a node that has stopped.
+/// Runs one schedule. Returns whether it has ended with a leader and with a node that has stopped as diverged.
 fn run_schedule(seed: u64) -> bool {
     let folder = folder_in_memory();
     let mut rng = Rng::for_simulation(seed);
@@ -209,7 +212,8 @@ fn run_schedule(seed: u64) -> bool {
         reverted.iter().zip(&images).for_each(|(id, image)| cluster.start(*id, image));
     };
 
-    // Without a restart, the first lost write has the index that the entry of the next election gets.
+    // Half of the schedules restart the voters first. Without that, the first lost write has the same index as the entry of the next
+    // election.
     if rng.percent(50) {
         revert(&mut cluster);
     }
@@ -220,7 +224,7 @@ fn run_schedule(seed: u64) -> bool {
         cluster.write(rng.between(1, 5));
         cluster.pass(20);
 
-        // A node that is away misses the first writes of the other history.
+        // Stop the learner, the replica or no node (0). A stopped node misses the first writes after the revert.
         let away = rng.pick(&[0, LEARNER, REPLICA]).and_then(|id| Some((id, cluster.stop(id)?)));
         revert(&mut cluster);
         cluster.pass(rng.below(40) as u32);
@@ -256,8 +260,9 @@ fn no_node_goes_on_with_other_data_than_its_leader() {
     assert!(with_loss as u64 > seeds / 3, "only {with_loss} schedules have lost committed writes");
 }
 
-/// Both histories have an entry of the same term at the same index, so their logs seem to match. The next entry changes nothing in the
-/// lost history, whose nodes therefore never reach the revision at which they would compare their hashes.
+/// The history before the revert and the one after it have an entry of the same term at the same index, so the logs seem to match. The
+/// leader's next entry changes nothing on the nodes with the lost history. They never reach the revision at which they would compare
+/// hashes, and must stop all the same.
 #[test]
 fn node_that_cannot_reach_the_revision_of_its_leader_stops() {
     let folder = folder_in_memory();

@@ -1,4 +1,5 @@
-//! The random numbers of the simulation: the generator of all tests, with some more methods. A seed always gives the same numbers.
+//! The random numbers of the simulation. This file includes the generator of the end-to-end tests, and adds some methods. A seed always
+//! gives the same numbers.
 
 #[path = "../../../tests/src/rng.rs"]
 #[allow(dead_code, unreachable_pub, reason = "the file belongs to the library of the end-to-end tests")]
@@ -7,7 +8,7 @@ mod shared;
 pub(crate) use shared::Rng;
 
 impl Rng {
-    /// Starts with a seed of the simulation. Another constant would give other schedules for the known seeds.
+    /// Creates the generator for a seed. Changing the constant would change the schedules of `KNOWN_SEEDS`.
     pub(crate) fn for_simulation(seed: u64) -> Rng {
         Rng::new(seed ^ 0x5851_f42d_4c95_7f2d)
     }
@@ -22,7 +23,7 @@ impl Rng {
         (!of.is_empty()).then(|| of[self.below(of.len() as u64) as usize])
     }
 
-    /// A second generator that does not change the numbers of this one.
+    /// Derives a second generator. Drawing from it does not change the numbers that `self` gives.
     pub(crate) fn fork(&mut self) -> Rng {
         Rng::new(self.next_u64())
     }

@@ -1,4 +1,5 @@
-//! The settings of one schedule, all drawn from its seed, and the bugs that a test can inject.
+//! The settings of one *schedule*, which is one run of the simulation, and the bugs that a test can inject. All settings are drawn from the
+//! seed of the run.
 
 use std::path::Path;
 
@@ -48,14 +49,16 @@ pub(crate) struct Schedule {
     pub(crate) joiners: u64,
     /// Milliseconds until the last fault.
     pub(crate) faults_end: u64,
-    /// Milliseconds between two faults, and between two client requests, on average.
+    /// The average time between two faults, in milliseconds.
     pub(crate) fault_interval: u64,
+    /// The average time between two client requests, in milliseconds.
     pub(crate) client_interval: u64,
     /// Percent of faults that are a change of the members or of the leader.
     pub(crate) change_percent: u8,
     pub(crate) conditions: LinkConditions,
-    /// Milliseconds of a sync, and the longest time until a stopped member starts again.
+    /// The duration of a disk sync, in milliseconds.
     pub(crate) sync_time: u64,
+    /// The longest time until a stopped member starts again, in milliseconds.
     pub(crate) down_time: u64,
     /// Percent of starts during which the power fails again.
     pub(crate) cut_at_start: u8,
@@ -93,13 +96,13 @@ impl Schedule {
         }
     }
 
-    /// The revision from which on the state machine of a member is wrong.
+    /// For the bug `WrongApply`: the revision from which the state machine of this member is wrong.
     pub(crate) fn wrong_from(&self, member: u64) -> Option<u64> {
         (self.bug == Some(InjectedBug::WrongApply) && member == self.voters).then_some(5)
     }
 }
 
-/// Removes the vote from the log of a member.
+/// Injects the bug `LostVote`: removes the vote from the log in a disk image.
 pub(crate) fn remove_vote(image: &mut Image, dir: &Path) {
     clear_block_cache();
     let disk = Disk::mount(dir, image, Rng::for_simulation(0));

@@ -1,4 +1,7 @@
-//! Runs a schedule: members, network, clients and time, as one list of events.
+//! The main loop of the simulation. It takes the events of one run (a *schedule*) in the order of simulated time, lets the members process
+//! them, and shows their output to the `Checker`. All times are in milliseconds.
+//!
+//! `faults`, `power` and `replicas` have the other methods of `Simulation`.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -27,14 +30,16 @@ const SNAPSHOT_REPORT_DELAY: u64 = 600;
 /// One member, over all starts of its process.
 pub(crate) struct Member {
     pub(crate) process: Option<Process>,
+    /// The content of the disk, from which the next process starts.
     pub(super) image: Image,
     pub(super) starts: u64,
-    /// Inputs that it has not processed.
+    /// The inputs that the member has not processed yet.
     pub(super) inbox: VecDeque<Input>,
-    /// Until then its thread waits for the disk, or the process is paused.
+    /// Until this time the member processes nothing, because it waits for its disk or is paused.
     pub(crate) busy_until: u64,
     pub(super) tick_due: u64,
     pub(crate) tick_length: u64,
+    /// The time of its next `Event::Wake`, or `u64::MAX` if none is planned.
     pub(super) wakes_at: u64,
     /// Milliseconds of a sync.
     pub(crate) sync_time: u64,
@@ -47,8 +52,9 @@ pub(crate) struct Session {
     /// Distinguishes it from earlier connections of the same replica.
     pub(super) number: u64,
     pub(super) source: u64,
-    /// The last entry that the source has sent, and the last status of the group.
+    /// The last entry that the source has sent.
     pub(super) sent: u64,
+    /// The last status of the raft group that the source has sent.
     pub(super) group: GroupStatus,
     /// When the last message arrives.
     pub(super) arrives_at: u64,
@@ -74,6 +80,7 @@ pub(crate) struct Simulation<'a> {
     pub(super) sessions: BTreeMap<u64, Session>,
     pub(super) sessions_started: u64,
     events: Events,
+    /// The number of the last command.
     numbers: u64,
     pub(super) history: History,
     pub(super) folder: &'a Path,
@@ -165,6 +172,7 @@ impl<'a> Simulation<'a> {
         }
     }
 
+    /// Adds a value to `digest`.
     fn mix(&mut self, value: u64) {
         self.digest = (self.digest ^ value).wrapping_mul(0x0000_0100_0000_01b3).rotate_left(17);
     }
@@ -341,6 +349,7 @@ impl<'a> Simulation<'a> {
     }
 }
 
+/// Describes a message for the trace.
 pub(super) fn describe(payload: &Payload) -> String {
     let (Payload::Message(message) | Payload::Snapshot { message, .. }) = payload else {
         return format!("{payload:?}");

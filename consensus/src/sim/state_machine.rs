@@ -27,7 +27,7 @@ pub(crate) struct History(Arc<Mutex<Entries>>);
 struct Entries {
     /// By index: the command, and the hash of the state after it.
     applied: BTreeMap<u64, (Option<u64>, u64)>,
-    /// The entry of each command.
+    /// By the number of each command: the index of its entry.
     written: BTreeMap<u64, u64>,
     violations: Vec<String>,
     restores: u64,
@@ -57,7 +57,7 @@ impl History {
         }
     }
 
-    /// The entry of a command.
+    /// The index of the entry at which the command with this number was applied.
     pub(crate) fn index_of(&self, number: u64) -> Option<u64> {
         self.entries().written.get(&number).copied()
     }
@@ -72,7 +72,7 @@ impl History {
         self.entries().restores
     }
 
-    /// The first difference.
+    /// The first inconsistency found: members applied different things at one index, or a command was applied twice.
     pub(crate) fn violation(&self) -> Option<String> {
         self.entries().violations.first().cloned()
     }
@@ -82,7 +82,7 @@ impl History {
 pub(crate) struct TestStateMachine {
     member: u64,
     state: TestState,
-    /// By revision, since this process started.
+    /// The history hash of each revision since this process started.
     history_hashes: BTreeMap<u64, u64>,
     disk: Disk,
     history: History,
@@ -140,7 +140,7 @@ impl StateMachine for TestStateMachine {
         batch.iter().map(|(index, _)| index.to_be_bytes().to_vec()).collect()
     }
 
-    /// Most commands count as bans, so that replicas defer several in a row.
+    /// Three of four commands count as short-lived, like timed bans, so that replicas defer the write of several in a row.
     fn is_short_lived(&self, command: &[u8]) -> bool {
         number(command).is_some_and(|number| number % 4 != 0)
     }

@@ -1,4 +1,5 @@
-//! Counts what happened in the schedules. A run without faults proves nothing.
+//! Counts what happened in the simulated runs. A long test checks these counts, because runs that pass without meeting any faults prove
+//! nothing.
 
 /// The number of events of each kind.
 #[derive(Clone, Copy, Debug, Default)]

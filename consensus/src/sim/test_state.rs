@@ -1,4 +1,6 @@
-//! The state that the simulated members replicate.
+//! The state that the simulated members replicate: a small map, with a revision and a history hash like those of the real store.
+//!
+//! A command is one number `n`, which is stored under the key `n % KEYS`.
 
 use std::collections::BTreeMap;
 
@@ -41,6 +43,7 @@ impl TestState {
             .collect()
     }
 
+    /// Decodes the bytes of `write`.
     pub(crate) fn read(bytes: &[u8]) -> Option<TestState> {
         let words: Vec<u64> =
             bytes.chunks_exact(8).filter_map(|word| word.try_into().ok()).map(u64::from_be_bytes).collect();
@@ -55,6 +58,7 @@ pub(crate) fn command(number: u64) -> Vec<u8> {
     number.to_be_bytes().to_vec()
 }
 
+/// The number that a command writes. `None` for the empty command of raft's own entries.
 pub(crate) fn number(command: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(command.try_into().ok()?))
 }

@@ -1,9 +1,9 @@
-//! Wait times between attempts that fail.
+//! Exponential backoff with jitter, for the attempts to connect to a peer.
 
 use std::time::Duration;
 
-/// Wait times that double. A random part of up to one half keeps members that lost the same peer from reconnecting at
-/// the same moment.
+/// A wait time that doubles with each attempt, from `min` to `max`. Each wait is shortened by a random part of up to one half, so that
+/// members that lost the same peer do not reconnect at the same moment.
 #[derive(Clone, Debug)]
 pub(crate) struct Backoff {
     min: Duration,
@@ -29,7 +29,7 @@ impl Backoff {
     }
 }
 
-/// A random number from 0 to 1, for pauses that many nodes begin at the same time. The middle one if the system has none.
+/// A random number from 0 to 1, to spread pauses that many nodes begin at the same time. It is 0.5 if the system has no random numbers.
 pub fn random_fraction() -> f64 {
     f64::from(getrandom::u32().unwrap_or(u32::MAX / 2)) / f64::from(u32::MAX)
 }

@@ -1,4 +1,4 @@
-//! Reads from a certificate to which member of which cluster it belongs.
+//! Reads the identity of a peer from its certificate: its cluster, its member id, and whether it is a restricted node (see `restricted`).
 //!
 //! One of the certificate's names is a URI with both ids. TLS has verified the certificate before.
 
@@ -27,7 +27,8 @@ pub fn member_cluster(uri: &str) -> Option<u128> {
     u128::from_str_radix(cluster, 16).ok()
 }
 
-/// Whether the other side of a TLS connection has the certificate of a restricted node.
+/// Whether the other side of a TLS connection has the certificate of a restricted node. A missing or unreadable certificate counts as
+/// restricted.
 pub(crate) fn is_restricted(certificates: Option<&[CertificateDer<'_>]>) -> bool {
     let certificate = certificates.and_then(<[_]>::first).and_then(|der| X509Certificate::from_der(der).ok());
     certificate.is_none_or(|(_, certificate)| {

@@ -7,10 +7,10 @@ use lz4_flex::block::{compress_into, decompress, get_maximum_output_size};
 
 use super::wire::frame::{self, FRAME_BYTES_MAX, FrameError, Kind};
 
-/// Fewer bytes are not worth it.
+/// Frames with fewer bytes in total are sent uncompressed.
 const BYTES_MIN: usize = 200;
 
-/// The length of the frames before compression, at the start of the body.
+/// The size of the field at the start of the body, which holds the length of the frames before compression.
 const LENGTH_BYTES: usize = 4;
 
 /// Replaces the frames in `out`, starting at `from`, by one compressed frame, if that is shorter.

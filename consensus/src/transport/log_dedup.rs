@@ -5,10 +5,10 @@ use std::{collections::BTreeMap, sync::Mutex};
 
 use crate::panics::lock;
 
-/// Subjects that are stored. When there are more, all are removed, and their messages may be logged once more.
+/// Upper limit for the stored subjects. When it is reached, all are forgotten, and their messages may be logged once more.
 const SUBJECTS_MAX: usize = 2_048;
 
-/// The last message about each subject.
+/// The last message about each subject. A subject is any key that the caller chooses, such as `snapshot from` and the id of a member.
 #[derive(Debug, Default)]
 pub(crate) struct LogDedup(Mutex<BTreeMap<String, String>>);
 

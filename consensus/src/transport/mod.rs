@@ -4,9 +4,9 @@
 //! messages and commands, and `snapshot` sends each snapshot on a connection of its own. `accept` and `inbound` are
 //! the other side. `wire` defines the bytes.
 //!
-//! A node outside of the raft group is a replica. It has only one connection, to a member that it follows (`follow`), and that
-//! member sends the log on the same connection (`serve_replica`). If it reaches no peer port, it connects to its [`Entry`] and offers
-//! [`ALPN`], for which the listener of the API passes the connection to `accept`.
+//! A node outside of the raft group is a replica. It has only one connection, to a member that it follows (`follow`), and that member sends
+//! the log on the same connection (`serve_replica`). A replica that reaches no peer port connects to the API port of a member instead, at
+//! the address in [`Entry`]. It offers the TLS protocol name [`ALPN`], and the listener of the API then passes the connection to `accept`.
 //!
 //! ```text
 //!   raft's thread ── Sender ──► Peers ──┬── Queue ──► outbound ═══ TLS ═══► accept ─► inbound ──► Raft::step

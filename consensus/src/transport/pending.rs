@@ -50,7 +50,7 @@ struct Table {
 }
 
 impl PendingConnections {
-    /// Counts from zero, within these limits.
+    /// Creates an empty table with these limits.
     pub fn new(limits: PendingLimits) -> PendingConnections {
         PendingConnections { limits, table: Arc::default() }
     }
@@ -117,7 +117,8 @@ impl Table {
     }
 }
 
-/// An IPv4 address, or the /64 network of an IPv6 address: one IPv6 host can use every address of its /64.
+/// The *source* under which a client is counted: its IPv4 address, or the /64 network of its IPv6 address. One IPv6 host can use every
+/// address of its /64.
 fn source(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),

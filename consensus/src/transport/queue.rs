@@ -1,4 +1,4 @@
-//! The queue of payloads for one peer.
+//! The send queue for one peer, which holds messages until the connection can write them.
 //!
 //! Urgent payloads are sent first, so that heartbeats and votes never wait behind megabytes of log. Each class has a
 //! limit in items and in bytes.
@@ -22,7 +22,7 @@ struct Limit {
     bytes: usize,
 }
 
-/// The heartbeats and reads of many seconds. Older ones are useless.
+/// Room for the heartbeats and reads of many seconds. Older ones are useless, so a full class drops its oldest items.
 const URGENT: Limit = Limit { items: 1_024, bytes: 1_024 * 1_024 };
 
 /// As much as a disk writes to the log in two seconds. More would be outdated when it is sent, and each peer that does
@@ -43,7 +43,7 @@ const ITEM_BYTES: usize = 256;
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum PushResult<T> {
     Queued,
-    /// It is queued, and older items of its class were dropped for it.
+    /// The item is queued, and older items of its class were dropped to make room.
     DroppedOldest,
     /// The class is full. The item is returned.
     Full(T),

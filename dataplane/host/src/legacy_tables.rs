@@ -1,4 +1,5 @@
-//! Says which tables of iptables-legacy the kernel has. nftables cannot see them, and `iptables-legacy -S` would create a missing one.
+//! Lists the tables of iptables-legacy that the kernel has loaded, from `/proc`. Neither tool can tell this: nftables does not see these
+//! tables, and `iptables-legacy -S` would create a missing one.
 
 use std::collections::BTreeSet;
 

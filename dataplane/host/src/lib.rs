@@ -1,4 +1,5 @@
-//! Reads the facts of this host from the kernel and from its files. Nothing here decides about a packet.
+//! Reads facts about this host from the kernel and from its files: interfaces, routes, sockets, and the firewall rules of other programs.
+//! This crate contains no policy.
 //!
 //! * [`interfaces`] follows the interfaces with their addresses, and [`routes`] asks which of them leads to an address.
 //! * [`network`] puts the interfaces, the routes, the resolvers and the [`nat`] rules of other programs into one description.

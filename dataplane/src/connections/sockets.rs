@@ -8,6 +8,7 @@ use appliance_host::netlink::wire::{Message, NLM_F_ACK, Writer, encode_address};
 use appliance_resources::packet::TCP;
 use rustix::net::netlink::SOCK_DIAG;
 
+/// `SOCK_DIAG_BY_FAMILY` and `SOCK_DESTROY`, two requests of the kernel's sock_diag interface.
 const GET_SOCKET: u16 = 20;
 const DESTROY_SOCKET: u16 = 21;
 /// The positions of the state and the cookie in `struct inet_diag_msg`.
@@ -36,7 +37,7 @@ pub(super) fn destroy(local: SocketAddr, remote: SocketAddr) -> io::Result<()> {
     Socket::open(Some(SOCK_DIAG))?.ask(DESTROY_SOCKET, NLM_F_ACK, request, |_| {}).map(drop)
 }
 
-/// Whether this host has the connection, and listens on its local port.
+/// Whether this host is the server of a connection: it has a socket for the connection, and listens on its local port.
 pub(super) fn is_accepted(local: SocketAddr, remote: SocketAddr) -> bool {
     matches!(find(local, remote), Some(Found::Connected(_)))
         && matches!(find(local, SocketAddr::new(remote.ip(), 0)), Some(Found::Listening))
@@ -49,7 +50,7 @@ fn find(local: SocketAddr, remote: SocketAddr) -> Option<Found> {
     found
 }
 
-/// Writes `struct inet_diag_req_v2`.
+/// Writes the `struct inet_diag_req_v2` that selects one socket. `ends` are its local and its remote address.
 fn identify(request: &mut Writer, ends: [SocketAddr; 2], cookie: Cookie) {
     let (all_states, any_interface) = ([0xff; 4], [0; 4]);
     let mut bytes = [[encode_address(ends[0].ip()).0, TCP, 0, 0], all_states].concat();

@@ -1,10 +1,11 @@
-//! A sorted map that knows which entry was written least recently.
+//! A sorted map that also remembers the order of its writes. The DNS tables use it to evict their oldest entry when they are full.
 
 use std::collections::BTreeMap;
 
 pub(super) struct Recency<K, V> {
     /// Each value with the number of its last write.
     entries: BTreeMap<K, (u64, V)>,
+    /// The keys by the number of their last write.
     by_write: BTreeMap<u64, K>,
 }
 

@@ -1,4 +1,5 @@
-//! What has happened to the first packet of a connection on this host.
+//! The result of tracing the first packet of a connection through this host: whether it passed, or which rule of another program dropped
+//! it. `tracer` builds it from the kernel's trace events.
 
 use appliance_resources::host::other_firewalls::ForeignDrop;
 use appliance_resources::packet::live_trace::Flow;
@@ -9,7 +10,7 @@ use appliance_resources::packet::stage::HookPoint;
 pub struct FirstPacket {
     /// The header as the client has sent it.
     pub flow: Flow,
-    /// The same after DNAT, if this host has changed the destination.
+    /// The header after DNAT, if this host has changed the destination.
     pub translated: Option<Flow>,
     /// The interface at which it has arrived. `None` for a packet of this host.
     pub arriving: Option<String>,
@@ -28,7 +29,7 @@ pub enum Fate {
     Passed,
     /// Another program has dropped or rejected it.
     Dropped {
-        /// The rule or the policy.
+        /// The rule, or the policy of a chain, that has dropped the packet.
         by: ForeignDrop,
         /// Whether the rule, or a jump that has led to it, picks out clients by a single address, a set of addresses or a rate.
         is_ban: bool,

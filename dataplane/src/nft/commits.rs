@@ -1,17 +1,17 @@
-//! Distinguishes the commits of this process from those of others.
+//! Tells the nftables commits of this process from those of other processes, so that the reconciler notices when another program changes
+//! our table.
 //!
-//! The kernel sends an event for every commit, with the generation of the ruleset that it created. This process reads
-//! the generation before and after each of its transactions. If the second is the next one after the first, the
-//! commit is its own. If other processes committed at the same time, the first commit in between that changed our
-//! table counts as its own. In the worst case, the report names the wrong process; an audit finds the difference in
-//! any case.
+//! The kernel counts all commits in the *generation* of the ruleset, and sends an event with the new generation for each. This process
+//! reads the generation before and after each of its transactions. If it went from 7 to 8, commit 8 is its own. If other processes
+//! committed at the same time, the first commit in between that changed our table counts as its own. In the worst case, the report names
+//! the wrong process; an audit finds the difference in any case.
 
 use std::collections::VecDeque;
 
 use crate::nft::Generations;
 use crate::nft::netlink::events::Commit;
 
-/// The kernel sends an event within a millisecond, so older transactions are not needed.
+/// How many own transactions are remembered. The kernel sends an event within a millisecond, so older ones are not needed.
 const TRANSACTIONS_MAX: usize = 256;
 
 /// Which process made a commit, and whether it changed our table.
@@ -83,7 +83,7 @@ impl Commits {
 }
 
 impl OwnTransaction {
-    /// Generations wrap around at `u32::MAX`.
+    /// Whether `generation` is after `before` and at most `after`. Generations wrap around at `u32::MAX`.
     fn may_have_created(&self, generation: u32) -> bool {
         let distance = generation.wrapping_sub(self.before);
         distance >= 1 && distance <= self.after.wrapping_sub(self.before)

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use crate::nft::actual::{Actual, ActualChain, ActualHook, ActualSet};
 use crate::nft::ruleset::{Chain, Delta, Ruleset, Set, SetKind, Verdict, VerdictMap};
 
-/// The differences.
+/// What must change so that the table in the kernel equals the wanted one.
 #[derive(Debug, Default, PartialEq)]
 pub struct Changes<'a> {
     /// The table is missing.
     pub table_missing: bool,
     /// Sets to create.
     pub new_sets: BTreeMap<&'a str, &'a Set>,
-    /// Sets with other members.
+    /// Sets whose members differ, each with the members to add and to remove.
     pub changed_sets: BTreeMap<&'a str, (SetKind, Delta)>,
     /// Sets with members that cannot be read. They are emptied and filled again.
     pub refilled_sets: BTreeMap<&'a str, &'a Set>,
@@ -24,7 +24,7 @@ pub struct Changes<'a> {
     pub stale_map_elements: Vec<(&'a str, &'a str)>,
     /// Chains to create.
     pub new_chains: BTreeMap<&'a str, &'a Chain>,
-    /// Chains with other rules.
+    /// Chains whose rules differ.
     pub changed_chains: BTreeMap<&'a str, &'a Chain>,
     /// Sets to delete.
     pub stale_sets: Vec<&'a str>,
@@ -78,6 +78,7 @@ impl<'a> Changes<'a> {
             None => {
                 self.new_sets.insert(name, wanted);
             }
+            // The members of a timed set are not part of the ruleset, so they are not compared.
             Some(ActualSet::Known(set)) if set.has_type_of(wanted) && wanted.timed => {}
             Some(ActualSet::Known(set)) if set.has_type_of(wanted) => {
                 let delta = wanted.elements.delta_from(&set.elements);
@@ -92,6 +93,7 @@ impl<'a> Changes<'a> {
         }
     }
 
+    /// Compares one verdict map. `actual` is `Some(None)` if a map with this name has another type.
     fn map(&mut self, name: &'a str, actual: Option<&'a Option<VerdictMap>>, wanted: &'a VerdictMap) {
         let known = match actual {
             None => {
@@ -129,7 +131,8 @@ impl<'a> Changes<'a> {
     }
 }
 
-/// Calls `each` for each wanted object and the actual one with its name, in one pass. Returns the names of the other actual ones.
+/// Walks both sorted maps in one pass, and calls `each` with every wanted object and the actual object of the same name. Returns the names
+/// of the actual objects that are not wanted.
 fn each_wanted<'a, A, W>(
     actual: &'a BTreeMap<String, A>,
     wanted: &'a BTreeMap<String, W>,

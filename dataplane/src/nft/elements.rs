@@ -1,4 +1,4 @@
-//! The members of a named set, with cheap copies, changes and comparisons.
+//! The members of a named nftables set, in a collection that is cheap to copy, to change and to compare with an earlier version.
 //!
 //! A set can have 100,000 members and change by one. So the sorted members are in chunks behind `Arc`s: a change copies
 //! one chunk and the list of chunks, and a comparison skips the chunks that both sides share.
@@ -15,7 +15,7 @@ use crate::nft::family::nfproto_name;
 /// A larger chunk is split in two. A change copies one chunk and, for 100,000 members, about 400 pointers.
 const CHUNK_MAX: usize = 512;
 
-/// A full chunk grows by this many members. Each copy is full, so doubling would waste half of the memory.
+/// A chunk without spare capacity grows by this many members. A copied chunk never has any, so doubling would waste half of the memory.
 const CHUNK_GROWTH: usize = 16;
 
 /// One member of a set.

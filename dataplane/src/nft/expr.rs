@@ -1,6 +1,6 @@
 //! The expressions of a rule: matches, statements and verdicts.
 //!
-//! It has only the expressions that `rule_renderer` uses. A new variant of `Expr` also needs an arm in `statement`
+//! `Expr` has only the expressions that `rule_renderer` uses. A new variant also needs an arm in `statement`
 //! and in `rule_text`, and a line in `tests/kernel/rulesets.rs`.
 //!
 //! An anonymous set with prefixes or port ranges is an interval set. The kernel fills it a moment after its rule is
@@ -48,7 +48,7 @@ pub struct PortRange {
 }
 
 impl PortRange {
-    /// Sorts the ranges, and joins each with the one before if it begins at most `distance` after that one's end.
+    /// Sorts the ranges, and merges those that are at most `distance` apart: 0 merges overlapping ranges, and 1 also adjacent ones.
     pub(crate) fn join(ranges: &mut Vec<PortRange>, distance: u16) {
         ranges.sort_unstable();
         ranges.dedup_by(|next, kept| {
@@ -281,7 +281,7 @@ pub enum Expr {
     Priority(u32),
     /// `ct status & 0x1400 == 0x400`: an operator has ended the connection (`crate::connections`).
     Severed,
-    /// `ct status & 0x402 == 0x2`: the connection is established, and not severed.
+    /// `ct status & 0x402 == 0x2`: the connection is established, and no operator has ended it.
     Established,
     /// `ct label 97`: the connection has this bit of its label.
     HasLabel(u8),

@@ -1,9 +1,8 @@
-//! A kernel in memory, for tests.
+//! An implementation of `Nft` that keeps the table in memory, for tests that run without a kernel.
 //!
-//! Like the kernel, it accepts a transaction completely or not at all, and refuses missing objects, objects in use, and
-//! overlapping members. It can also simulate changes by other processes. `tests/kernel/cases.rs` runs the same tests on
-//! it and on the kernel. It is another crate that includes this file by its path, so the imports begin with
-//! `appliance_dataplane` instead of `crate`.
+//! Like the kernel, the fake accepts a transaction completely or not at all, and refuses missing objects, objects in use, and overlapping
+//! members. It can also simulate changes by other processes. `tests/kernel/cases.rs` runs the same tests on the fake and on the kernel.
+//! That test crate includes this file by its path, so the imports begin with `appliance_dataplane` instead of `crate`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -34,7 +33,7 @@ pub(crate) struct FakeNft {
     pub(crate) listings: usize,
     /// Rules with this text in their label are refused, as if the kernel did not support them.
     pub(crate) refused_label: Option<String>,
-    /// The next transactions that fail as if nft could not run.
+    /// How many of the next transactions fail as if nft could not run.
     pub(crate) unavailable: usize,
     /// How long the host is still disarmed.
     pub(crate) disarmed: Option<Duration>,
@@ -155,6 +154,7 @@ impl FakeNft {
         }
     }
 
+    /// The table as a listing shows it: each rule has only its fingerprint and its handle.
     fn listed(&self) -> Actual {
         let mut listed = self.actual.clone();
         for (name, chain) in &mut listed.chains {

@@ -1,4 +1,5 @@
-//! Tries the kernel modules that the rules need. Without one, nft only says "No such file or directory".
+//! Finds out which of the kernel modules that our rules need are missing, by letting nft check a sample rule for each. nft's own error for
+//! a missing module is only "No such file or directory".
 
 use std::path::Path;
 
@@ -14,7 +15,7 @@ pub fn kernel_features(nft: &Path) -> Vec<(Feature, bool)> {
     tried.chain([(QUEUE, queue_rule::is_supported())]).collect()
 }
 
-/// Those of these features that the kernel lacks. `None` if nft cannot check any rule.
+/// The `features` that the kernel lacks. `None` if nft cannot check any rule.
 pub(super) fn missing_among(nft: &Path, features: &[Feature]) -> Option<Vec<Feature>> {
     // A chain without a hook accepts each statement, and its removal drops no packet that waits in a queue.
     let works = |features: &[Feature]| {
@@ -30,7 +31,7 @@ pub(super) fn missing_among(nft: &Path, features: &[Feature]) -> Option<Vec<Feat
     works(&[]).then(|| features.iter().copied().filter(|feature| !works(&[*feature])).collect())
 }
 
-/// The error for a transaction as text that needs a missing feature.
+/// Explains a refused transaction: the message about the first missing feature that the nft `commands` need, if there is one.
 pub(super) fn missing_for(nft: &Path, commands: &str) -> Option<String> {
     let missing = kernel_features(nft)
         .into_iter()

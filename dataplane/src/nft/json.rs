@@ -15,8 +15,9 @@ use crate::nft::script::{set_flags, set_types, whole_seconds};
 use crate::nft::transaction::Operation;
 use crate::nft::{fingerprint, statement};
 
-/// The document for one transaction. `None` if it has a limit for each source: nft 1.0.6 refuses the flag of its set in JSON, and
-/// older versions ignore the limit, so that the rule would drop every packet.
+/// The JSON document for one transaction. `None` if JSON cannot express it, so that the caller must use `script`. One such case is a rate
+/// limit for each source: nft 1.0.6 refuses the flag of its set in JSON, and older versions ignore the limit, so that the rule would drop
+/// every packet.
 pub fn document(table: &str, transaction: &[Operation]) -> Option<String> {
     let mut texts = Vec::new();
     // As a `Value`, a command needs twenty times the memory of its text, so there is only one at a time.

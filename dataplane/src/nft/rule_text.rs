@@ -1,6 +1,7 @@
-//! The expressions of a rule in nft's syntax.
+//! Writes the expressions of a rule in nft's text syntax, such as `th dport 22 accept`. `statement` writes the same as JSON.
 //!
-//! Fingerprints are hashes of this text. If it changes, every node writes its rules once more after the upgrade.
+//! The `fingerprint` by which a rule is compared with the kernel is a hash of this text. So if the text changes, every node writes its
+//! rules once more after the upgrade.
 
 use std::net::IpAddr;
 
@@ -146,7 +147,8 @@ fn source_key(family: Family, limit: Limit) -> String {
     }
 }
 
-/// The kernel knows only some units of time. This is the shortest one with a whole rate, or else a day.
+/// Converts a limit to a rate of nftables, which knows only some units of time. It takes the shortest unit that gives a whole number, or
+/// else a day: 10 in 30 seconds becomes 20 per minute.
 fn rate(Limit { connections, seconds, per_64: _ }: Limit) -> RateLimit {
     let mut units = [(Per::Second, 1), (Per::Minute, 60), (Per::Hour, 3_600)].into_iter();
     let (per, unit) =

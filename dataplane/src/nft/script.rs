@@ -1,4 +1,5 @@
-//! A table as an nft script: for people, for the golden files, and for the boot unit.
+//! Writes a table or a transaction as an nft script: for people, for the golden files, and for the systemd unit that loads the rules at
+//! boot.
 //!
 //! The running program changes the kernel with `json`, except for the transactions that JSON cannot express.
 
@@ -10,7 +11,8 @@ use crate::nft::ruleset::{Chain, Family, Hook, HookPoint, Rule, Ruleset, Set, Se
 use crate::nft::transaction::Operation;
 use crate::nft::{fingerprint, stand_ins};
 
-/// Begins a comment with the line that replaces the next one on a kernel without optional modules. The boot unit knows it too.
+/// Begins a comment that holds a *stand-in*: a replacement for the next line, for a kernel that lacks an optional module (see `stand_ins`).
+/// The boot unit reads these comments too.
 const STAND_IN: &str = "#instead:";
 
 /// The whole table, `table inet … { … }`. Each rule has its fingerprint in its comment, as in the kernel, so a table
@@ -56,7 +58,8 @@ fn chain_lines(chain: &Chain) -> Vec<String> {
     chain.hook.iter().map(hook).chain(chain.rules.iter().map(rule)).collect()
 }
 
-/// A script of [`boot`] for a kernel without optional modules. `None` if the script needs none.
+/// Rewrites a script of [`boot`] for a kernel without optional modules: each stand-in replaces its line. `None` if the script has no
+/// stand-ins.
 pub(crate) fn with_stand_ins(script: &str) -> Option<String> {
     if !script.contains(STAND_IN) {
         return None;
@@ -74,7 +77,7 @@ pub(crate) fn with_stand_ins(script: &str) -> Option<String> {
     Some(text)
 }
 
-/// The same for a table that is already written as text.
+/// A script for `nft -f` that replaces the table in the kernel by `text`, which is a whole table in nft's syntax.
 pub(crate) fn replacing(table: &str, text: &str) -> String {
     format!(
         "#!/usr/sbin/nft -f\n# The ruleset appliance enforced last on this host. Loaded at boot, before the network; rewritten by appliance.\n\
@@ -130,7 +133,7 @@ fn commands(table: &str, operation: &Operation) -> String {
     }
 }
 
-/// The timeout of a member, rounded up. Without one, it would stay.
+/// The timeout of a set member in seconds, rounded up to at least 1. With a timeout of 0, the member would never expire.
 pub(crate) fn whole_seconds(timeout: Duration) -> u64 {
     (timeout.as_secs() + u64::from(timeout.subsec_nanos() > 0)).max(1)
 }

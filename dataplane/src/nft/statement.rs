@@ -28,7 +28,7 @@ use crate::nft::ruleset::{
     SEVERED_MASK, Side, Verdict,
 };
 
-/// One expression as nft's JSON. `None` if that cannot express it in all versions of nft.
+/// One expression as nft's JSON. `None` if some supported version of nft does not accept it as JSON.
 pub(crate) fn to_json(expr: &Expr) -> Option<Value> {
     // As a number, the time would be limited to 32 bits.
     let time = |op: &str, time: &Time| json!({"match": {"op": op, "left": {"meta": {"key": "time"}}, "right": time.0.to_string()}});

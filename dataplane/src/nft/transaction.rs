@@ -1,4 +1,4 @@
-//! Changes of the table that the kernel commits together.
+//! The operations that change our nftables table. A `Transaction` is a list of them that the kernel commits completely or not at all.
 //!
 //! `plan` never mixes changes of set members with other changes, because netlink can change members much faster than
 //! nft.

@@ -1,4 +1,5 @@
-//! The DNS names of one rule.
+//! The DNS names that one policy rule matches, such as `*.example.com`, in a canonical form and with a stable id for their sets in the
+//! kernel.
 
 use appliance_resources::rule::domain;
 use sha2::{Digest as _, Sha256};

@@ -1,4 +1,5 @@
-//! The labels that selectors match: those of the object, those that its spec implies, and those of its profiles.
+//! Finds the labels that selectors see on an endpoint or a network set: its own labels, and those that its spec or its namespace implies.
+//! The object also inherits the labels of the profiles that `profiles_of` names.
 
 use appliance_resources::{AnyResource, Labels, labels};
 

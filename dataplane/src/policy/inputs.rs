@@ -1,4 +1,4 @@
-//! Stores the last state of every resource and whether it is valid.
+//! The first step of the policy calculation: validates each `Update`, and keeps the last state of every resource.
 //!
 //! The API has validated the resources already, but an older version may have accepted what this one refuses. Status
 //! and revision are removed first, so that a status write never causes a calculation.
@@ -24,7 +24,7 @@ pub(crate) const POLICIES: [Kind; 4] = [
 pub enum Update {
     /// The resource exists. Boxed, because the kinds differ much in size.
     Set(Box<AnyResource>),
-    /// The GlobalNetworkSet exists, and is a ban.
+    /// The GlobalNetworkSet exists, and is a ban: a block of one address that a program such as fail2ban has added.
     Ban {
         /// Its name.
         name: String,
@@ -33,7 +33,8 @@ pub enum Update {
     },
     /// No ban exists, except those of the following updates.
     NoBans,
-    /// These bans are enforced beside those of the store, and replace the last such list.
+    /// The timed bans that were found in the kernel, which the store may have lost in a crash (`reconciler::kept_bans`). They are enforced
+    /// beside those of the store, and replace the previous list.
     KeptBans(Vec<Ban>),
     /// The resource does not exist or cannot be decoded.
     Deleted(ResourceKey),
@@ -50,7 +51,8 @@ pub enum Update {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Inputs {
     resources: BTreeMap<Kind, BTreeMap<ResourceKey, StoredResource>>,
-    /// Those with a problem again, so that no calculation searches all endpoints of the cluster.
+    /// A second index of the resources that cannot be enforced as written, so that no calculation must search all endpoints of the cluster
+    /// for them.
     unusable: BTreeMap<ResourceKey, StoredResource>,
 }
 
@@ -179,7 +181,8 @@ impl Inputs {
     }
 }
 
-/// The effect of an invalid resource. Calico ignores it, which can open a host or empty a block list.
+/// Words for the log and the report: what this node does about an invalid resource. Calico ignores such a resource, which can open a host
+/// or empty a block list.
 fn consequence(kind: Kind) -> &'static str {
     match kind {
         Kind::GlobalNetworkPolicy | Kind::NetworkPolicy => "denying the endpoints its selector picks",
@@ -216,8 +219,8 @@ fn validated(resource: AnyResource) -> StoredResource {
 /// | HostEndpoint, WorkloadEndpoint | the endpoint |
 /// | GlobalNetworkSet, NetworkSet | the endpoints that have a policy with a selector for it |
 ///
-/// An invalid object has the same effect. Unknown settings of a Node or FelixConfiguration are ignored. A setting that older versions must not ignore needs a
-/// feature level.
+/// An invalid object has the same effect. Unknown settings of a Node or FelixConfiguration are ignored. A setting that older versions must
+/// not ignore needs a feature level.
 pub(crate) fn newer_fields(metadata: &ObjectMeta) -> Option<String> {
     let fields = metadata.unknown_fields.in_spec();
     let fields = fields.join(", ");

@@ -1,4 +1,5 @@
-//! The parsed profiles, by name.
+//! Keeps the parsed profiles by name for the policy calculation. A profile has the rules that apply to an endpoint when no policy has
+//! decided.
 //!
 //! `projectcalico-default-allow` always exists, as in Calico: without it, every endpoint that lists it would deny all.
 
@@ -44,7 +45,7 @@ impl Profiles {
         self.prepared.get(name).filter(|prepared| prepared.problem().is_none())
     }
 
-    /// The reference for an endpoint that lists `name`.
+    /// What an endpoint that lists the profile `name` gets: its rules, or `Missing` if it does not exist or cannot be enforced.
     pub(crate) fn reference(&self, name: &str) -> ProfileRef {
         match self.get(name).and_then(Prepared::rules) {
             Some(rules) => ProfileRef::Present(Arc::clone(rules)),

@@ -1,4 +1,5 @@
-//! The effective FelixConfiguration of this node, parsed.
+//! Parses the settings of this node from the FelixConfiguration objects, Calico's kind for the settings of a host, and lists them for the
+//! node's report.
 //!
 //! `appliance_resources::node_configuration` decides which object wins for each field. Validation has refused invalid
 //! values; should one get here, it has no effect.
@@ -80,7 +81,8 @@ fn text(setting: &Option<String>) -> &str {
     setting.as_deref().unwrap_or_default()
 }
 
-/// The settings that an object has. A node sends its report after each change, so it leaves out the defaults.
+/// The settings for the node's report, each with the object that sets it. The defaults are left out, because a node sends its report after
+/// each change.
 fn report(configuration: &NodeConfiguration) -> Vec<SettingReport> {
     if configuration.sources.is_empty() {
         return Vec::new();
@@ -133,7 +135,7 @@ fn printed(value: &Value) -> String {
     }
 }
 
-/// Takes the highest bits of a mask. Validation has refused masks with too few.
+/// Chooses our three bits of the packet mark: the highest ones in `mask`. Validation has refused masks with too few.
 fn marks(mask: u32) -> Marks {
     let mut bits = (0..u32::BITS).rev().map(|bit| 1 << bit).filter(|bit| mask & bit != 0);
     let mut next = || bits.next().unwrap_or_default();

@@ -1,6 +1,8 @@
-//! Switches IPv4 forwarding for the NAT of the last ruleset, while the node has no policy of its own to enforce.
+//! Keeps NAT working while the node enforces the saved ruleset and has no policy from the store yet.
 //!
-//! A boot loads the table, but not the flags of the interfaces. The guard in the kernel decides which flags are safe.
+//! NAT needs IPv4 forwarding on its interfaces, and a boot restores our table but not these flags. So this file reads the *guard* from the
+//! kernel, the chain that drops forwarded packets which no NAT rule needs. It switches forwarding on only for interfaces that NAT needs and
+//! that the guard checks.
 
 use std::io;
 use std::time::Duration;
@@ -15,9 +17,10 @@ use crate::reconciler::enforcer::Enforcer;
 use crate::reconciler::listed_guard::ListedGuard;
 use crate::rule_renderer::nat::FORWARD;
 
-/// Repairs wait for the listing, and beside a busy table nft may never finish it.
+/// Time limit for listing the table. Repairs of the table wait meanwhile, and nft may never finish while other tables change often.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The state between two calls of `update`.
 #[derive(Default)]
 pub(super) struct KeptForwarding {
     table: KeptTable,
@@ -25,6 +28,7 @@ pub(super) struct KeptForwarding {
     problem: Option<String>,
 }
 
+/// What is known about the guard in the kernel.
 #[derive(Default)]
 enum KeptTable {
     #[default]
@@ -40,7 +44,8 @@ impl KeptForwarding {
         self.table = KeptTable::Unread;
     }
 
-    /// Runs each second, because interfaces can appear at any time.
+    /// Sets the forwarding flag of each interface as the guard requires. It is called each second, because interfaces can appear at any
+    /// time.
     pub(super) async fn update(&mut self, enforcer: &mut Enforcer<impl Nft>) {
         let problem = self.follow_table(enforcer).await.err().map(|error| error.to_string());
 
@@ -77,7 +82,7 @@ async fn read_guard(enforcer: &mut Enforcer<impl Nft>) -> io::Result<Option<List
 }
 
 fn switch(guard: &ListedGuard) -> io::Result<()> {
-    // The flags belong to whoever has set `ip_forward`.
+    // If the administrator or another program has set `ip_forward`, the node leaves the flags alone.
     if forwarding::is_global() {
         return Ok(());
     }

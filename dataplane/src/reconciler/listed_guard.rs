@@ -1,4 +1,5 @@
-//! Reads the guard of NAT back from nft's listing of the table, for a node that has no policy to render.
+//! Parses the NAT *guard* from nft's listing of our table. The guard is the chain that drops forwarded IPv4 packets which no NAT rule
+//! needs. `kept_forwarding` learns from it which interfaces must forward, while the node has no policy from the store.
 //!
 //! The table can be that of an older release, so this relies only on the expressions of the rules.
 
@@ -10,17 +11,18 @@ use crate::rule_renderer::names::NAT_PREFIX;
 use crate::rule_renderer::nat::FORWARD;
 use crate::rule_renderer::samples::DENIED;
 
-/// The chain that drops the forwarded IPv4 packets which no NAT rule needs.
+/// What the rules of the guard say about interfaces.
 #[derive(Debug, Default)]
 pub(super) struct ListedGuard {
-    /// For each end of each NAT, the patterns of its interfaces. An empty list stands for all interfaces.
+    /// Two lists of interface patterns for each NAT rule: where its packets arrive, and where they leave. An empty list stands for all
+    /// interfaces.
     ends: Vec<Vec<String>>,
     /// The interfaces from which the chain accepts every packet.
     unchecked: Vec<String>,
 }
 
 impl ListedGuard {
-    /// `None` unless the chain is in force and ends with its drop.
+    /// Finds the guard in a listing. `None` unless its chain is attached to the forward hook and ends with a drop.
     pub(super) fn parse(listing: &str) -> Option<ListedGuard> {
         let mut lines = lasting_lines(listing).skip_while(|line| chain(line) != Some(FORWARD)).skip(1);
         let is_hooked = lines.next()?.contains("hook forward");
@@ -49,6 +51,7 @@ impl ListedGuard {
         self.unchecked.is_empty() || !interface::admits(&self.unchecked, Some(name))
     }
 
+    /// Records the interfaces of one accepting rule. `matches` is the text of the rule before `accept`.
     fn add_accepted(&mut self, matches: &str) {
         let words = Vec::from_iter(matches.split(' '));
         let is_ipv6 = words.iter().any(|word| ["ipv6", "ip6"].contains(word));

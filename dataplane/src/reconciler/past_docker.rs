@@ -1,4 +1,5 @@
-//! The task that keeps our rules in iptables. It runs beside the control loop, so a slow iptables does not hold up the policy.
+//! The task that maintains our rules in iptables, which let the connections of rules with `--past-docker` pass Docker's FORWARD policy. It
+//! runs beside the control loop, so a slow iptables does not hold up the policy. `appliance_host::past_docker` makes the changes.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the control loop waits for iptables when the first rule with `--past-docker` begins, or the last one ends.
 const WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// The control loop's end of the task.
+/// The control loop's handle to the task.
 pub(super) struct IptablesTask {
     /// Each request gets a response after the next check.
     requests: mpsc::Sender<oneshot::Sender<()>>,
@@ -24,7 +25,7 @@ pub(super) struct IptablesTask {
     has_consent: bool,
 }
 
-/// The future does the work, and never ends. `table` is the name of our own table.
+/// Returns the handle, and the future that does the work and never ends. `table` is the name of our nftables table.
 pub(super) fn task(table: String) -> (IptablesTask, impl Future<Output = ()>) {
     let (requests, mut waiting) = mpsc::channel::<oneshot::Sender<()>>(1);
     let (found, problems) = watch::channel(Vec::new());
@@ -48,7 +49,8 @@ pub(super) fn task(table: String) -> (IptablesTask, impl Future<Output = ()>) {
 }
 
 impl IptablesTask {
-    /// Waits for iptables if this table needs a change there, so that `--wait` covers it. The kernel must have the table.
+    /// Called when the kernel has the new `ruleset`. If it adds the first rule with `--past-docker` or removes the last one, this waits for
+    /// iptables, so that a command with `--wait` covers that change too.
     pub(super) async fn after_change(&mut self, ruleset: &Ruleset) {
         let has_consent = ruleset.chains.contains_key(MARKING_CHAIN);
         if has_consent == self.has_consent {

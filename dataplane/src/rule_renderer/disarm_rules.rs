@@ -1,7 +1,7 @@
-//! The rule of each stage that accepts every packet while an operator has disarmed this host.
+//! Renders the rule that accepts every packet while an operator has disarmed this host (`crate::disarm`). Each stage gets a copy.
 //!
-//! The rule always exists, so the command needs only to fill the set. The members expire, so the kernel closes the host
-//! again without any process.
+//! The rule matches while the set `disarmed` has members. It always exists, so the command needs only to fill the set. The members expire,
+//! so the kernel closes the host again without any process.
 //!
 //! The lookup costs each packet about 1 %, so it comes as late as possible: before the first rule that can deny or change a packet.
 
@@ -18,7 +18,8 @@ pub(super) fn add_set(ruleset: &mut Ruleset) {
     ruleset.sets.insert(DISARMED.to_owned(), Set::timed(SetKind::Families));
 }
 
-/// The chains that get the rule: each base chain except those of NAT, or in its place the chain that `selecting` names for it.
+/// The chains that get the rule: all base chains except those of NAT. A base chain in `selecting` only passes a few packets on to a second
+/// chain, and that chain gets the rule in its place.
 pub(super) fn chains(ruleset: &Ruleset, selecting: &BTreeMap<&str, &str>) -> Vec<String> {
     let base_chains = ruleset
         .chains

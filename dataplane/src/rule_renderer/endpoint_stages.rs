@@ -1,4 +1,8 @@
-//! Which endpoints have a chain in which stage.
+//! Decides which endpoints need a chain in which stage. A stage is a place on the path of a packet at which policy applies, such as `input`
+//! or `pre-dnat`.
+//!
+//! A *staged* policy has nothing to do with stages: it is Calico's name for a policy that is not enforced, and whose packets are only
+//! counted.
 
 use appliance_resources::packet::stage::{AtTheEnd, EndpointKind, Stage};
 use appliance_resources::{Kind, ResourceKey};
@@ -17,7 +21,8 @@ pub(super) fn find<'a>(structure: &'a Structure, stage: Stage, key: &ResourceKey
     structure.endpoints.get(key).filter(|endpoint| exists(stage, key, endpoint))
 }
 
-/// Whether an endpoint has a chain in this stage. A stage that decides only by rules needs a policy.
+/// Whether an endpoint has a chain in this stage. In a stage that passes undecided packets on, it has one only if a policy applies to it
+/// there.
 pub(super) fn exists(stage: Stage, key: &ResourceKey, endpoint: &Endpoint) -> bool {
     let kind = match stage.info().endpoint {
         EndpointKind::Host => Kind::HostEndpoint,

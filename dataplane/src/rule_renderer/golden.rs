@@ -11,6 +11,7 @@ use super::golden_case::{cases, desired, options, testdata, without_fingerprint}
 use super::*;
 use crate::nft::script;
 
+/// The text of a golden file: the table as an nft script, and then the endpoints, refusals and warnings as comments.
 fn printed(case: &Path) -> String {
     let desired = desired(case);
     let script = script::ruleset(&render(&desired, &options(case)));
@@ -74,7 +75,8 @@ fn tables_have_no_missing_and_no_unused_objects() {
         );
         let existing: BTreeSet<&str> = ruleset.chains.keys().map(String::as_str).collect();
         assert_eq!(chains, existing, "{}", case.display());
-        // IP sets have one set for each family, and a rule may use only one of them.
+        // The sets of selectors and named ports, whose names begin with `s` and `p`, exist for each family, and a rule may use only one of
+        // the two.
         sets.extend(ruleset.sets.keys().map(String::as_str).filter(|name| name.starts_with(['s', 'p'])));
         let existing: BTreeSet<&str> = ruleset.sets.keys().map(String::as_str).collect();
         assert_eq!(sets, existing, "{}", case.display());

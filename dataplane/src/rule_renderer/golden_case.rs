@@ -1,5 +1,5 @@
-//! The cases of `testdata/`: resources (`input.yaml`), one node with its interfaces (`node`), and the table that it
-//! must enforce (`golden.nft`).
+//! Loads the test cases in `testdata/`. Each is a folder with resources (`input.yaml`), one node with its interfaces (`node`), and the
+//! table that this node must enforce (`golden.nft`).
 //!
 //! The kernel tests are another crate that includes this file by its path, so the imports begin with
 //! `appliance_dataplane` instead of `crate`.
@@ -51,7 +51,7 @@ pub(crate) fn updates(yaml: &str) -> Vec<Update> {
     defaulted.collect()
 }
 
-/// The first line is the name of the node. Every other line is an interface: name, `up` or `down`, addresses.
+/// Parses the file `node`. Its first line is the name of the node. Every other line is an interface: name, `up` or `down`, addresses.
 fn read_node(text: &str) -> (String, Interfaces) {
     let mut lines = text.lines();
     let node = lines.next().expect("a node name").to_owned();
@@ -78,7 +78,7 @@ pub(crate) fn without_fingerprint(line: &str) -> String {
     }
 }
 
-/// Only the case `protected-ports` has cluster members.
+/// The render options of a case. Only the case `protected-ports` has cluster members.
 pub(crate) fn options(case: &Path) -> RenderOptions {
     let mut options = RenderOptions::default();
     if case.ends_with("protected-ports") {

@@ -1,7 +1,8 @@
-//! Drops the packets of severed TCP connections that no endpoint filters.
+//! Renders the chains that drop the packets of *severed* TCP connections where no endpoint filters them. A connection is severed when the
+//! node has ended it by marking its conntrack entry (`crate::connections`).
 //!
-//! A block ends connections also on an unprotected host. If the kernel cannot close the socket, only the mark in the conntrack
-//! entry keeps the connection from continuing after the block. So these chains exist without any block.
+//! Blocking an address also ends its connections on a host without endpoints. If the kernel cannot close the socket, only the mark keeps
+//! the connection from continuing once the block is over. So these chains exist even while nothing is blocked.
 
 use appliance_resources::packet::TCP;
 use appliance_resources::packet::stage::Stage;
@@ -13,14 +14,15 @@ use crate::rule_renderer::base_chains::hook;
 pub(super) fn render(table: &mut Table<'_>) {
     add_chain(table, "severed-forward", Stage::ForwardEgress);
     let structure = table.structure;
-    // Otherwise each packet meets the same rule in the chain of its endpoint.
+    // The chain for input is not needed if the endpoint `*` covers all interfaces and no endpoint only observes. Each packet then meets the
+    // same rule in the chain of its endpoint.
     if structure.any_interface.is_none() || structure.endpoints.values().any(|endpoint| endpoint.is_observed)
     {
         add_chain(table, "severed-input", Stage::WorkloadToHost);
     }
 }
 
-/// The chain comes after the last stage of its hook, because an endpoint may reject the packet instead.
+/// Adds a base chain just after `last`, the last stage of its hook, so that an endpoint can reject the packet first.
 fn add_chain(table: &mut Table<'_>, name: &str, last: Stage) {
     let mut hook = hook(table, last);
     hook.priority += 1;

@@ -1,5 +1,6 @@
-//! The timers of local rules. Such a rule applies while a set has members, which the kernel removes without a clock or a process.
-//! The saved ruleset has no members of timed sets, so a reboot ends these rules.
+//! Renders the timers that end local rules, the temporary rules of one host (`crate::local_rules`). A timer is a set whose members expire,
+//! and a local rule matches only while that set has members. So the rule ends without a process, and whatever the wall clock says. The
+//! saved ruleset has no members of timed sets, so a reboot ends these rules too.
 //!
 //! The calculation reads the end of a rule or a block from an annotation, which holds a time. So [`with_timer`] writes timer `n`
 //! as `n` seconds after 1970, and [`End::decode`] reads it back. No other file knows this encoding.
@@ -37,7 +38,7 @@ impl End {
     }
 }
 
-/// A local policy or block as the calculation gets it: with a timer as its end.
+/// Prepares a local policy or block for the calculation, by writing the number of its timer into the annotation for its end.
 pub(crate) fn with_timer(mut object: AnyResource, timer: u16) -> AnyResource {
     let end = Time(timer.into()).to_string();
     match &mut object {

@@ -12,7 +12,8 @@ use crate::nft::script;
 use crate::rule_renderer::samples;
 use crate::saved_ruleset::{REVISION_FILE, script_files};
 
-/// Does nothing unless the table closes something, so that an emptied table never replaces a saved ruleset.
+/// Saves the kernel's `table` in `directory`. Does nothing unless the table can deny traffic, so that an emptied table never replaces a
+/// saved ruleset.
 pub async fn save_from_kernel(nft: &Path, directory: &Path, table: &str) -> io::Result<()> {
     let listing = NftCommand::new(nft).list_text(table).await.map_err(io::Error::other)?.unwrap_or_default();
     if !filtered_endpoints::closes_anything(&listing) {
@@ -28,7 +29,7 @@ pub async fn save_from_kernel(nft: &Path, directory: &Path, table: &str) -> io::
         .map(drop)
 }
 
-/// Removes the chains and sets that observe other tables.
+/// Removes the chains and sets with which `foreign_drops` observes other tables.
 fn without_watch(listing: &str) -> String {
     let mut kept = String::new();
     let mut is_omitted = false;

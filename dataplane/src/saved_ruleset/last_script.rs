@@ -1,6 +1,7 @@
-//! Decides whether a ruleset replaces the saved script, or is appended to it as a change of blocks.
+//! Saves a ruleset to `ruleset.nft`. If the script is large and only blocked addresses have changed, the change is appended as nft
+//! commands. Otherwise the whole file is replaced.
 //!
-//! A public server gets a ban every few seconds. Beside a long list, a new script for each would write megabytes.
+//! A public server bans an address every few seconds. With a long block list, rewriting the script for each ban would write megabytes.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -19,14 +20,14 @@ const APPEND_FROM_BYTES: usize = 32 * 1024;
 /// Upper limit for the changes in one script, because each makes the boot slower.
 const CHANGES_MAX: usize = 1_000;
 
-/// The same for the sum of [`BlockChanges::sorted_members`]: 100 changes of 100,000 networks.
+/// Upper limit for the sum of [`BlockChanges::sorted_members`], the cost of the changes at boot. It allows 100 changes of 100,000 networks.
 const SORTED_MEMBERS_MAX: usize = 10_000_000;
 
 /// `ruleset.nft`, as this process has written it.
 pub(super) struct LastScript {
     ruleset: Ruleset,
     checksum: RunningChecksum,
-    /// The size without the changes. They may double it.
+    /// The size of the script before anything was appended. The appended changes may add as much again.
     first_bytes: usize,
     appended_bytes: usize,
     changes: usize,
@@ -63,6 +64,7 @@ impl LastScript {
         })
     }
 
+    /// The commands that turn the saved ruleset into `ruleset`. `None` if the script must be replaced instead.
     fn changes_that_fit(&self, ruleset: &Ruleset) -> Option<BlockChanges> {
         if self.first_bytes < APPEND_FROM_BYTES || self.changes >= CHANGES_MAX {
             return None;

@@ -1,4 +1,4 @@
-//! What the next process needs to know about the saved ruleset, besides its script.
+//! The file `notes` beside the saved ruleset. It has what the node needs after a restart, and cannot read from the nft script.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -18,6 +18,7 @@ const NOTES_FILE: &str = "notes";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Notes {
+    /// The interfaces that each endpoint has protected, and keeps protecting (`policy::bindings`).
     pub(crate) bindings: Bindings,
     /// A hash of the rules of each chain, as the kernel has them.
     pub(crate) chains: BTreeMap<String, u64>,
@@ -25,7 +26,7 @@ pub(crate) struct Notes {
     pub(crate) dns: DnsNotes,
 }
 
-/// What the rules by DNS name need before the store is read.
+/// What the rules that match DNS names need after a start, before the store is read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct DnsNotes {
@@ -42,7 +43,7 @@ impl DnsNotes {
 }
 
 impl Notes {
-    /// Empty if an older version has saved the ruleset, or if the file is damaged.
+    /// Reads the file. The notes are empty if it is damaged, or missing because an older version has saved the ruleset.
     pub(super) fn read(directory: &Path) -> Notes {
         let path = directory.join(NOTES_FILE);
         let Ok(bytes) = fs::read(&path) else { return Notes::default() };

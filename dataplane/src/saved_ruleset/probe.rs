@@ -1,6 +1,6 @@
 //! Predicts whether a ruleset can be saved in a folder, so that a command can warn before the save is due.
 //!
-//! The probe runs before each change of the kernel, so it usually writes nothing. The save itself has the last word.
+//! The probe runs before each change of the kernel, so it usually writes nothing. It is only a prediction: the save can still fail.
 
 use std::fs::{self, File};
 use std::io;
@@ -36,6 +36,7 @@ pub(super) fn check(folder: &Path, may_allocate: bool) -> io::Result<()> {
     if may_allocate && looks_full(folder, bytes) { allocate(folder, bytes) } else { Ok(()) }
 }
 
+/// Whether a rename over this path would fail: the file is immutable, append-only, a mount point or a directory.
 fn is_irreplaceable(path: &Path) -> bool {
     let fixed = StatxAttributes::IMMUTABLE | StatxAttributes::APPEND | StatxAttributes::MOUNT_ROOT;
 
@@ -44,13 +45,15 @@ fn is_irreplaceable(path: &Path) -> bool {
     })
 }
 
-/// Root may still be able to write, because these numbers leave out the reserved blocks.
+/// Whether the file system lacks `bytes` or a free inode. Root may still be able to write, because these numbers leave out the reserved
+/// blocks.
 fn looks_full(folder: &Path, bytes: u64) -> bool {
     statvfs(folder).is_ok_and(|free| {
         free.f_bavail.saturating_mul(free.f_frsize) < bytes || (free.f_files > 0 && free.f_favail == 0)
     })
 }
 
+/// Tests for free space by allocating `bytes` in a file that is already unlinked.
 fn allocate(folder: &Path, bytes: u64) -> io::Result<()> {
     let path = folder.join(PROBE_FILE);
     let file = File::create(&path)?;

@@ -67,7 +67,7 @@ pub async fn restore(nft: &Path, directory: &Path, table: &str) -> Result<Restor
     Err(last_error)
 }
 
-/// Whether the table in the kernel or the last enforced ruleset closes anything. One that cannot be read may do so.
+/// Whether the table in the kernel or the last enforced ruleset can deny traffic. Also true if one of them cannot be read.
 pub async fn closes_anything(nft: &Path, directory: &Path, table: &str) -> bool {
     let Ok(listing) = Kernel::open(nft, table).text().await else { return true };
     if listing.is_some_and(|listing| filtered_endpoints::closes_anything(&listing)) {

@@ -1,4 +1,5 @@
-//! The revision of the policy in the kernel, on disk.
+//! The file `revision`, which records the store revision of the policy in the kernel. With it, a node that starts without a leader can
+//! refuse a local store that is older than the rules that it already enforces.
 //!
 //! The file is written without `fsync`: a host that loses power also loses the table in the kernel.
 

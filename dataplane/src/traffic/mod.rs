@@ -1,4 +1,5 @@
-//! Reads what the rules do: [`Samples`] of packets, and the [`Counters`] of the rules. [`RuleNames`] finds the policy of a rule.
+//! Reads from the kernel which traffic our rules have met: [`Samples`] of packets, and the [`Counters`] of the rules. [`RuleNames`] finds
+//! the policy to which a kernel rule belongs.
 
 mod rule_names;
 

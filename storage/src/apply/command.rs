@@ -3,6 +3,9 @@
 //! A transaction works as in etcd: if all compares are true, the operations in `then` are applied, otherwise those in
 //! `otherwise`, in a single revision. The proposer chooses everything that could differ between members, such as times,
 //! uids and defaults, and puts it into the command.
+//!
+//! A *feature level* is a number that rises when all members of the cluster are upgraded. A newer command may be proposed only from its
+//! level on.
 
 use crate::{
     author::Author,
@@ -53,8 +56,9 @@ pub enum Command {
         /// Applied if a compare is false.
         otherwise: Vec<Op>,
     },
-    /// Applies a [`Command::Write`] that is too large for one log entry. Earlier commands have uploaded its encoded form to
-    /// records, which stay. A missing record counts as a false compare. Versions before feature level 10 do not know this command.
+    /// Applies a [`Command::Write`] that is too large for one log entry. Earlier commands have uploaded the encoded write in parts, each as
+    /// a record, and this command does not delete them. A missing part counts as a false compare. Versions before feature level 10 do not
+    /// know this command.
     Activate {
         /// Who asked for the write. The author in the upload is ignored.
         author: Author,
@@ -167,7 +171,8 @@ impl Op {
 pub enum Edit {
     /// An operation that all transactions have.
     Op(Op),
-    /// A put of the value that a delta makes from the current one. The command is refused if the record is not its base.
+    /// Writes the value that results from applying `delta` to the current value. The command is refused unless the record has the
+    /// `mod_revision` in `base`.
     Patch {
         /// The key of the record.
         key: Key,

@@ -1,7 +1,7 @@
-//! The limits of commands.
+//! The size limits of commands, and the checks that enforce them.
 //!
-//! [`Command::check`] is part of apply. Its result for a command of an earlier version must never change, or a replayed log would
-//! give another state. [`Command::check_new`] runs only before a proposal, so it can be stricter.
+//! [`Command::check`] runs whenever a log entry is applied. Its result for a command of an earlier version must never change, or a replayed
+//! log would give another state. [`Command::check_new`] runs only before a proposal, so it can be stricter.
 
 use std::collections::BTreeSet;
 
@@ -42,7 +42,7 @@ pub const BULK_BYTES_MAX: usize = 16 * 1_024 * 1_024;
 /// Maximum size of all keys and values in the write that a [`Command::Activate`] applies, before compression.
 pub const UPLOAD_BYTES_MAX: usize = 64 * 1_024 * 1_024;
 
-/// Maximum size of that write with its structure, before and after compression.
+/// Maximum size of the encoded write of a [`Command::Activate`], both before and after compression.
 pub(crate) const UPLOAD_ENCODED_BYTES_MAX: usize = UPLOAD_BYTES_MAX + 8 * 1_024 * 1_024;
 
 /// Maximum number of parts in a [`Command::Activate`].

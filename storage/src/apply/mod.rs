@@ -1,8 +1,8 @@
 //! Applies committed log entries to the store.
 //!
-//! A log entry contains a [`command`] within its [`limits`]. A [`batch`] applies several of them and produces the rows to write, the new state and
-//! one [`outcome`] for each command. The stored [`requests`] and [`expired_requests`] prevent that a retried command is
-//! applied twice.
+//! A log entry contains a [`command`], which must keep the [`limits`]. A [`batch`] applies several commands, and produces the rows to
+//! write, the new state and one [`outcome`] for each command. The stored [`requests`] and [`expired_requests`] keep a retried command from
+//! being applied twice.
 
 pub(crate) mod batch;
 pub(crate) mod command;

@@ -1,6 +1,7 @@
 //! The database: reads see committed rows at once, and a background thread writes them to sled.
 //!
-//! This folder does not know what the rows mean.
+//! A *row* is one key and value in one of sled's trees. A *blob* is a longer value that `chunk` has split into several rows. This folder
+//! does not know what they mean.
 
 use std::{
     fs::File,
@@ -37,7 +38,7 @@ const CACHE_TOUCH_BYTES: usize = 2 * 1024;
 /// An open database.
 #[derive(Debug)]
 pub(crate) struct Db {
-    /// The first field, so that the thread stops before sled is closed.
+    /// The background thread. It is the first field, so that it is dropped and stops before sled is closed.
     writer: Writer,
     sled: Arc<SledGuard>,
     /// The last log entry whose effect is on the disk. 0 until the first sync, because the data may have been read from the
@@ -108,6 +109,7 @@ impl Db {
             let stored = self.sled.call(|| rows.next().transpose())?;
             let before =
                 |key: &Vec<u8>| stored.as_ref().is_none_or(|(next, _)| key.as_slice() < next.as_ref());
+            // First come the buffered rows that sort before the next row of sled. A value of `None` is a deletion.
             while let Some((key, value)) = buffered.next_if(|(key, _)| before(key)) {
                 if let Some(value) = value
                     && !each(&key, &value)?
@@ -124,6 +126,7 @@ impl Db {
             if !each(&key, &value)? {
                 return Ok(());
             }
+            // See `CACHE_TOUCH_BYTES`.
             untouched_bytes += value.len();
             if untouched_bytes >= CACHE_TOUCH_BYTES {
                 untouched_bytes = 0;
@@ -173,7 +176,7 @@ impl Db {
         }
     }
 
-    /// Ends a rewrite, so that the caller can remove the directory.
+    /// Ends a running rewrite of the database file, so that the caller can remove the directory.
     pub(crate) fn end_rewrite(&self) {
         self.writer.flush();
     }
@@ -188,7 +191,8 @@ impl Db {
 
     /// Makes the state durable. All log entries up to `applied` must be committed.
     pub(crate) fn sync_state(&self, applied: u64) -> Result<(), Fatal> {
-        // sled's flush blocks its readers and writers until the disk has the rest. This leaves little for it to write.
+        // Sync once before the flush. sled's flush blocks its readers and writers while it waits for the disk, and this leaves little to
+        // wait for.
         self.sled.sync_main()?;
         self.sync()?;
         self.durable.fetch_max(applied, Ordering::AcqRel);

@@ -1,4 +1,4 @@
-//! The files of a store.
+//! Manages the directory of a store: locks it, finds the current database, and sets damaged ones aside.
 //!
 //! ```text
 //! LOCK             locked by the process that has opened the store

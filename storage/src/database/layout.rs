@@ -1,13 +1,13 @@
 //! The layout of the database: its trees, the keys with a fixed meaning, and a row to write.
 
-/// One of the trees.
+/// One of the three sled trees, which are separate key spaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Tree {
     /// The identity of the database: its format and its cluster.
     Meta,
     /// The history: what each revision changed.
     Rev,
-    /// The state of the state machine, and the answers to recent requests.
+    /// Short for "state machine": its counters and hashes (`mvcc::state`), and the answers to recent requests.
     Sm,
 }
 

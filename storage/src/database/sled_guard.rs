@@ -1,4 +1,4 @@
-//! Opens sled and guards every call to it.
+//! Opens sled, and wraps every call to it so that the database stops at its first failure.
 //!
 //! sled reports much of its damage by panicking. A panic becomes a [`Fatal`], like an error. The first `Fatal` is the answer
 //! to every later call.
@@ -48,7 +48,8 @@ pub(super) struct SledGuard {
     pub(super) exchanging: Mutex<()>,
 }
 
-/// What a [rewrite](super::rewrite) replaces. A scan that has begun goes on in the old one, which has the same rows.
+/// The handles of an open sled database. A [rewrite](super::rewrite) replaces them by those of a compact copy. A scan that has begun
+/// continues in the old database, which has the same rows.
 #[derive(Debug)]
 struct Opened {
     sled: sled::Db,
@@ -93,7 +94,7 @@ impl SledGuard {
 
     /// Writes rows to all trees in one transaction.
     pub(super) fn write(&self, rows: &BufferedRows) -> Result<(), Fatal> {
-        // Before the transaction, which blocks all readers.
+        // Compress before the transaction begins, because it blocks all readers.
         let compresses = self.compresses.load(Ordering::Relaxed);
         let stored =
             |tree, value: &sled::IVec| if compresses { compress(tree, value) } else { value.clone() };
@@ -154,8 +155,8 @@ impl SledGuard {
         self.opened().trees[tree as usize].clone()
     }
 
-    /// Continues with a database that has the same rows, and is now at the path of this one. sled needs its own path only while it
-    /// opens, and for large pages, which it does not get.
+    /// Switches to `copy`, a database with the same rows that a rewrite has moved to this path. The move is safe, because sled uses its
+    /// path only while it opens, and for large pages, which our rows never cause.
     pub(super) fn replace(&self, copy: SledGuard) {
         // Closing the old database takes time, so it happens after the lock is released.
         let _old = std::mem::replace(

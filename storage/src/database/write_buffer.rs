@@ -61,12 +61,12 @@ impl WriteBuffer {
         rows
     }
 
-    /// The rows of the last `begin_flush` are in sled.
+    /// Forgets the rows of the last `begin_flush`, after they have reached sled.
     pub(crate) fn end_flush(&mut self) {
         self.flushing = None;
     }
 
-    /// The new value of a row, if the row is in the buffer.
+    /// The buffered value of a row. `None` if the row is not in the buffer, and `Some(None)` if it is deleted.
     pub(crate) fn get(&self, tree: Tree, key: &[u8]) -> Option<&Option<IVec>> {
         let key = (tree, key.to_vec());
         self.newest_first().find_map(|buffered| buffered.rows.get(&key))

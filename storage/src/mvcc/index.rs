@@ -1,7 +1,7 @@
-//! The index: every current key with its counters, and the values that were last written or kept by a reader.
+//! The in-memory index of the store: every current key with its revisions and its version, and a cache of recently used values.
 //!
-//! Like etcd, the store rebuilds its index from the history at every start. So a put writes one row and not two. A value that
-//! is not in memory is read from sled.
+//! Like etcd, the store rebuilds its index from the history at every start, so a put writes only the row of the history. A value that is
+//! not in the cache is read from sled.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -116,6 +116,7 @@ impl Index {
         self.cached_bytes -= removed.value.map_or(0, |value| value.len());
     }
 
+    /// Drops the oldest values from memory until the cache is within its limit.
     fn evict(&mut self) {
         while self.cached_bytes > self.cache_bytes_max {
             let Some((key, at)) = self.cached.pop_front() else { break };

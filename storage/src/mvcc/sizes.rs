@@ -1,4 +1,4 @@
-//! The size of the history, revision by revision.
+//! Tracks how many bytes each revision adds to the history, so that compaction can choose how many revisions to keep.
 //!
 //! The size of a revision is what the store keeps only for the history: its author, its keys, its deltas, and the whole values
 //! that it has replaced. The values of current records do not count, because no compaction frees them.
@@ -10,7 +10,7 @@ use crate::revision::Revision;
 /// The bytes of each retained revision.
 #[derive(Debug)]
 pub(crate) struct HistorySizes {
-    /// The revision of the first size.
+    /// The revision to which `bytes[0]` belongs.
     first: Revision,
     bytes: VecDeque<u32>,
 }
@@ -40,7 +40,7 @@ impl HistorySizes {
         self.bytes.range(self.position(revision)..).copied().map(u64::from).sum()
     }
 
-    /// The oldest revision since which the history has at most this size. The newest revision is always included.
+    /// The oldest revision that can be kept if the history may have at most `bytes_max` bytes. The newest revision is always kept.
     pub(crate) fn first_within(&self, bytes_max: u64) -> Revision {
         let mut sum = 0;
         let too_much = self.bytes.iter().rposition(|bytes| {

@@ -1,4 +1,4 @@
-//! The state of the state machine: its counters and the hashes that prove that its rows are complete.
+//! The `State` of the store: the last applied log entry, the newest revision, and the hashes that prove that no row is missing.
 //!
 //! Every batch writes the state into one row. A start compares all rows with it: the history hash covers the retained
 //! revisions, and the fingerprint covers the current records, whose revisions may be compacted.
@@ -61,8 +61,8 @@ impl State {
     }
 }
 
-/// The number of current records, and the exclusive or of their hashes. Adding and removing a record cost the same, in any
-/// order. A missing record, a duplicate or a record of another version changes the fingerprint.
+/// A checksum over the set of current records: their number, and the XOR of their hashes. So it can be updated for one added or removed
+/// record, in any order. A missing record, a duplicate or a record of another version changes the fingerprint.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Fingerprint {
     count: u64,

@@ -1,8 +1,8 @@
-//! The snapshot files from which a store repairs itself.
+//! Manages the *exports*: the snapshot files that a store writes regularly, so that it can rebuild a damaged database without its peers.
 //!
-//! There are two of them. If the newest is damaged, the log still has all entries after the older one (see
-//! `Store::log_may_be_compacted_to`). A file gets its name only after it was read back and verified, because then older files and
-//! log entries are removed.
+//! The newest two are kept. If the newest is damaged, the log still has all entries after the older one (see
+//! `Store::log_may_be_compacted_to`). A file gets its final name only after it was read back and verified, because older files and log
+//! entries are then removed.
 
 use std::{
     fs,

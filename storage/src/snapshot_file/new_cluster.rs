@@ -79,6 +79,7 @@ fn select(history: &CheckedHistory, without: &[Key]) -> (BTreeSet<Location>, Fin
     (kept, records)
 }
 
+/// The state with which the new cluster begins, after the jump of the revision.
 fn first_state(old: &State, to: &NewCluster, records: Fingerprint) -> Result<State, SnapshotError> {
     let highest = old.revision.max(to.above);
     let revision = highest.0.checked_add(to.revision_jump).filter(|revision| *revision < u64::MAX);
@@ -98,7 +99,7 @@ fn first_state(old: &State, to: &NewCluster, records: Fingerprint) -> Result<Sta
     })
 }
 
-/// Copies the entries of the records, and the heads of their revisions.
+/// Copies the entries in `kept`, and the head (the author) of each of their revisions. Returns the size of the new file.
 fn copy(
     file: &Path,
     out: &mut dyn Write,
@@ -121,7 +122,8 @@ fn copy(
 struct Copy<'a> {
     out: FrameWriter<'a>,
     kept: &'a BTreeSet<Location>,
-    /// A head whose first entry is left out. It is written with the next entry of its revision, if there is one.
+    /// The head of a revision is stored with its first entry. If that entry is left out, the head waits here, and is written before the
+    /// next kept entry of the revision, if there is one.
     left_out: Option<(Revision, FirstEntry)>,
 }
 

@@ -1,4 +1,4 @@
-//! Builds a new database from a snapshot.
+//! Builds a new database from a snapshot: to repair a damaged store, or to replace the state in a restore.
 
 use std::{fs, fs::File, io::Read, path::Path, sync::Arc};
 

@@ -1,4 +1,4 @@
-//! Splits the history into ranges of revisions that several threads can read at the same time.
+//! Splits the history into ranges of revisions, so that several threads can verify it in parallel when the store opens.
 //!
 //! The number of rows between two revisions is not known. A restored store skips a billion revisions, and compaction removes
 //! most of the old ones. So the widest range is split in the middle again and again, and each new range starts at its first
@@ -48,7 +48,7 @@ pub(crate) fn split(db: &Db, newest: Revision) -> Result<Vec<RevisionRange>, Fat
     Ok(ranges)
 }
 
-/// `first_revision` returns the first existing revision, starting at its argument.
+/// Splits the revisions up to `newest`. `first_revision` returns the first existing revision at or after its argument.
 fn split_with<E>(
     newest: Revision,
     mut first_revision: impl FnMut(Revision) -> Result<Option<Revision>, E>,

@@ -1,8 +1,7 @@
 //! A watcher delivers all events after a revision: complete revisions in order, without gaps or repetitions.
 //!
-//! It reads from the watch cache, and older events from disk. At first it may take any time to catch up. After that it
-//! is closed if it lags by more than `watch_lag_revisions`. The client can then resume after the last delivered
-//! revision.
+//! A watcher reads recent events from the watch cache, and older ones from disk. A new watcher may take any time to catch up. Once it has
+//! caught up, it is closed if it lags by more than `watch_lag_revisions`. The client can then resume after the last delivered revision.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -107,8 +106,9 @@ impl Watcher {
         }
     }
 
-    /// Waits until a record may have changed, for a caller that then reads the current ones. It never reads the history, which after
-    /// a snapshot can have 100,000 new revisions. It waits forever after the store has stopped. The future may be dropped.
+    /// Waits until a record under the prefix may have changed, for a caller that then reads the current records. Unlike `next`, this never
+    /// reads the history, which can have 100,000 new revisions after a snapshot. It waits forever after the store has stopped. The future
+    /// may be dropped while it waits.
     pub async fn changed(&mut self) {
         loop {
             self.progress.mark_unchanged();
@@ -165,6 +165,7 @@ impl Watcher {
         Ok(Some(self.deliver(&changes)))
     }
 
+    /// Advances the position past `changes`, and returns their events under the prefix.
     fn deliver(&mut self, changes: &[Arc<Change>]) -> Vec<Arc<Event>> {
         let last = changes.last().map(|change| change.revision);
         self.delivered = last.unwrap_or(self.delivered);

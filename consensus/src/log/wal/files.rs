@@ -1,4 +1,4 @@
-//! The file system of raft-engine, with two additional checks at its start.
+//! The file system that `Wal` gives to raft-engine. It wraps the normal one, and adds two checks for damage while the log is opened.
 //!
 //! Before raft-engine reads a file, [`super::headers`] checks the fields that have no checksum. Then raft-engine truncates
 //! the last file at the first record that it cannot read. [`super::tail`] allows this only for an incomplete last write.
@@ -26,6 +26,7 @@ use crate::sim::TestFiles as BaseFiles;
 pub(crate) struct WalFiles(Arc<Mutex<OpenFiles>>);
 
 impl WalFiles {
+    /// Returns a file of the log that was deleted, moved, replaced or overwritten while it was open.
     pub(super) fn find_lost(&self) -> Option<PathBuf> {
         lock(&self.0).find_lost()
     }
@@ -92,7 +93,8 @@ impl FileSystem for WalFiles {
 }
 
 impl Handle for WalFile {
-    /// raft-engine calls this only at its start. Later it truncates files through its writer.
+    /// Cuts off an incomplete last write, and fails if a valid record follows `offset`. raft-engine calls this only while it opens the log.
+    /// Later it truncates files through its writer.
     fn truncate(&self, offset: usize) -> Result<()> {
         let mut bytes = Vec::new();
         BaseFiles.new_reader(self.base.clone())?.read_to_end(&mut bytes)?;
@@ -115,6 +117,7 @@ impl Handle for WalFile {
 pub(crate) struct WalWriter {
     base: <BaseFiles as FileSystem>::Writer,
     path: PathBuf,
+    /// A second descriptor, with which `OpenFiles` reads the last write back.
     for_reading: Arc<File>,
     files: WalFiles,
 }

@@ -37,11 +37,12 @@ pub(crate) enum Record {
     HardState,
     /// The index and the term of the last entry that was removed by a compaction.
     Compacted,
-    /// The members, and the entry that made them so.
+    /// The raft configuration (voters and learners), and the entry that created it.
     Conf,
     /// A snapshot that is replacing the state.
     Restoring,
-    /// The entry after which a replica may have deferred others. It counts only while that entry is the last one.
+    /// The last entry on disk when a replica began to delay its writes (see `log::deferred`). The record is valid only while that entry is
+    /// the last one.
     Deferring,
 }
 
@@ -91,7 +92,8 @@ impl Wal {
             batch_compression_threshold: ReadableSize(0),
             target_file_size: ReadableSize(file_bytes),
             purge_threshold: ReadableSize(file_bytes * PURGE_FILES),
-            // Measured: no gain. Without it, only zeros or one incomplete write can follow the last record of a file.
+            // Reusing old files brings no measured gain. Without it, only zeros or one incomplete write can follow the last record of a
+            // file.
             enable_log_recycle: false,
             ..raft_engine::Config::default()
         };
@@ -117,7 +119,7 @@ impl Wal {
         self.files.find_lost()
     }
 
-    /// The first and last entry, if there are any.
+    /// The indexes of the first and the last entry, if there are any.
     pub(crate) fn span(&self) -> Option<(u64, u64)> {
         Some((self.engine.first_index(GROUP)?, self.engine.last_index(GROUP)?))
     }

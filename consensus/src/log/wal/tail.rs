@@ -14,8 +14,9 @@ const HEADER: usize = RecordHeader::BYTES;
 /// Bytes of the checksum after the entries.
 const CHECKSUM: usize = 4;
 
-/// Returns the offset of the first valid record after `from`.
+/// Returns the offset of the first valid record after `from`. `files` calls this before it lets raft-engine truncate a file at `from`.
 pub(super) fn valid_record_after(file: &[u8], from: usize) -> Option<usize> {
+    // The unused end of a file consists of zeros.
     let end = file.iter().rposition(|byte| *byte != 0)? + 1;
     (from + 1..end.saturating_sub(HEADER)).find(|at| is_valid_record(&file[*at..]))
 }

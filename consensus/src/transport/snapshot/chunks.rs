@@ -1,4 +1,4 @@
-//! The body of a snapshot as chunks, and the checksum over all of them.
+//! Cuts a snapshot into chunks for its transfer, and calculates the checksum that the sender and the receiver compare at the end.
 
 use std::io::{self, Write};
 

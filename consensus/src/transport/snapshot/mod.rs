@@ -1,4 +1,4 @@
-//! Snapshots on their way to another member.
+//! Transfers a snapshot of the state to a member whose next entry is no longer in the log.
 //!
 //! Each snapshot has a connection of its own, so that heartbeats never wait behind it. `send` reads the state in a
 //! thread and sends it in [`chunks`]; `receive` writes them to a file, checks the file and passes it to raft. Raft

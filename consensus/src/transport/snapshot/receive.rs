@@ -40,8 +40,9 @@ const SNAPSHOT_BYTES_MAX: u64 = 64 * 1_024 * 1_024 * 1_024;
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 const STEP_RETRY: Duration = Duration::from_millis(20);
 
-/// The extension of a file while it is written, and after it was checked.
+/// The extension of a file while it is written.
 const PART: &str = "part";
+/// The extension of a file after it was checked.
 const COMPLETE: &str = "snapshot";
 
 /// The next number in a file name, so that no two files have the same name.
@@ -95,7 +96,7 @@ pub(crate) async fn receive(shared: &Shared, from: u64, connection: &mut Connect
     }
 }
 
-/// Returns the size of the snapshot when raft has it.
+/// Receives a snapshot and passes it to raft. Returns its size in bytes.
 async fn receive_snapshot(shared: &Shared, from: u64, reader: &mut FrameReader) -> Result<u64, ReceiveError> {
     let begin = reader.frame(FRAME_BYTES_MAX).await?;
     let endpoints = Endpoints { from, to: shared.options.member, follows: false };
@@ -152,7 +153,7 @@ async fn forward(reader: &mut FrameReader, frames: mpsc::Sender<Frame>) -> Resul
     }
 }
 
-/// Raft restores the file and removes it.
+/// Passes the checked file to raft, which restores and removes it. Retries while raft's queue is full.
 async fn pass_to_raft(raft: &Raft, from: u64, message: Message, file: PathBuf) -> Result<(), ReceiveError> {
     let deadline = Instant::now() + STEP_TIMEOUT;
     loop {
@@ -168,7 +169,8 @@ async fn pass_to_raft(raft: &Raft, from: u64, message: Message, file: PathBuf) -
     }
 }
 
-/// Writes and checks the file in a thread. The result is the path of the complete file.
+/// Writes and checks the file in a thread. `check` returns the last entry in the file, which must be `index`. The result is the path of the
+/// complete file.
 fn spawn_writer(
     part: PartFile,
     frames: mpsc::Receiver<Frame>,

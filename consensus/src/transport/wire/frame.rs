@@ -1,4 +1,4 @@
-//! The frames of a connection.
+//! Writes and parses frames, the units in which members send everything on a connection.
 //!
 //! ```text
 //!   length u32 | format u8 | kind u8 | crc32 u32 | body (length bytes)          numbers little-endian
@@ -141,7 +141,7 @@ pub(crate) fn write_body(out: &mut Vec<u8>, kind: Kind, body: &[u8]) {
     let Ok(()) = filled;
 }
 
-/// The first frame of a buffer.
+/// The result of `split`.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Split {
     /// The complete frame, removed from the buffer.

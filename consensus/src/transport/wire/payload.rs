@@ -1,7 +1,7 @@
-//! Payloads as frames.
+//! Encodes each `Payload`, a message between two nodes, as a frame, and decodes received frames.
 //!
-//! A received message must come from the member at the other end of the connection, and must be for this member. Messages for
-//! replicas name no member, so only a node that follows the other one accepts them.
+//! A received raft message must come from the member at the other end of the connection, and must be addressed to this member. Messages for
+//! replicas name neither a sender nor a receiver, so a node accepts them only from the member that it follows.
 
 use bincode::{Decode, Encode};
 use raft::{
@@ -36,7 +36,7 @@ pub(crate) enum PayloadError {
     UnexpectedFrame(Kind),
     #[error("message from member {from:016x} to {to:016x} on another member's connection")]
     WrongMember { from: u64, to: u64 },
-    /// This node was a replica of the sender until now.
+    /// The message is for a replica, but this node does not follow the sender any more.
     #[error("message for a replica")]
     ForReplica,
     #[error(transparent)]
@@ -109,7 +109,7 @@ pub(crate) fn split_append(mut message: Message) -> Vec<Message> {
     appends
 }
 
-/// An append like `message` with these entries. Moves the start of `message` behind them.
+/// Returns a copy of the append `message` with these entries, and advances `message` so that the next append follows them.
 fn next_append(message: &mut Message, entries: Vec<Entry>) -> Message {
     let mut append = message.clone();
     if let Some(last) = entries.last() {

@@ -1,4 +1,4 @@
-//! Raft messages as they are sent.
+//! The wire format of raft messages, and the conversion from and to the types of raft-rs.
 //!
 //! Raft's own encoding is protobuf 2.28, whose decoder overflows the stack on crafted bytes (RUSTSEC-2024-0437). So
 //! messages are copied into the structures below, which bincode decodes with a limit and without recursion. Raft
@@ -21,7 +21,7 @@ use super::{
     validate::{self, MEMBERS_MAX, MessageError},
 };
 
-/// Bytes of a snapshot's data. The state itself is sent in other frames.
+/// Upper limit for the `data` field of a snapshot message. The state itself is sent in other frames.
 const SNAPSHOT_DATA_BYTES_MAX: usize = 64 * 1_024;
 
 /// A raft message. It borrows the large fields from the original message or from the received frame.
@@ -64,6 +64,7 @@ enum WireBody<'a> {
 #[derive(Debug, PartialEq, Eq, Encode, Decode)]
 struct WireChange {
     transition: u8,
+    /// The `ConfChangeType` and the member id of each single change.
     changes: Vec<(u8, u64)>,
     context: Vec<u8>,
 }
@@ -102,7 +103,7 @@ impl<'a> WireMessage<'a> {
         })
     }
 
-    /// The original message, if a member can send it on a connection with this purpose.
+    /// Converts back to raft's message, and validates it. Fails unless members send such a message on a connection with this purpose.
     pub(crate) fn into_message(self, purpose: Purpose) -> Result<Message, MessageError> {
         let kind = raft_kind(self.kind, purpose)?;
         let mut message = Message {

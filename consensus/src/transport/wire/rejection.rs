@@ -9,7 +9,7 @@ use super::{
     frame::{self, Kind},
 };
 
-/// Bytes of a reason in words: a sentence with a path in it.
+/// Upper limit for the text of a reason. It has room for a sentence with a path in it.
 const REASON_BYTES_MAX: usize = 1_024;
 
 const BINCODE: Bincode<{ 2 * REASON_BYTES_MAX }> =
@@ -30,7 +30,7 @@ pub(crate) enum Rejection {
     OwnAddress,
     /// The connecting member was removed from the cluster.
     Removed,
-    /// Another process with the same member id is connected, and precedes the connecting one.
+    /// Another process with the same member id is connected, and has priority over the connecting one (see `transport::process`).
     Superseded,
     /// The rejecting member receives too many snapshots, or waits for the end of an earlier process.
     Busy,
@@ -72,7 +72,7 @@ impl Rejection {
     }
 }
 
-/// The text fits into the logs of both members.
+/// Both members log this text, so it says "connecting" and "rejecting" in place of "this" and "the other".
 impl fmt::Display for Rejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

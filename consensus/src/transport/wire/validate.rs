@@ -8,11 +8,11 @@ use raft::eraftpb::{ConfState, Message, MessageType, Snapshot};
 /// The largest index or term. No cluster reaches it, and below it no addition in raft overflows.
 pub(crate) const NUMBER_MAX: u64 = u64::MAX / 2;
 
-/// Bytes of the context of a read or a campaign. Members send at most 24. The leader stores the context until the
-/// read is answered, and sends it to every member.
+/// Upper limit for the context of a read or a campaign. Members send at most 24 bytes. The leader stores the context until the read is
+/// answered, and sends it to every member.
 pub(crate) const CONTEXT_BYTES_MAX: usize = 64;
 
-/// Members in one configuration, or in one change of it.
+/// Upper limit for the members in one configuration, or in one change of it.
 pub(crate) const MEMBERS_MAX: usize = 4_096;
 
 /// Why a raft message is not accepted.
@@ -72,7 +72,8 @@ pub(crate) fn check(message: &Message) -> Result<(), MessageError> {
     check_entries(message)
 }
 
-/// The entries of an append follow the index in the message. A read has its context as its only entry.
+/// Checks the entries of a message. Those of an append must follow the index in the message, a read has its context as its only entry, and
+/// other messages have none.
 fn check_entries(message: &Message) -> Result<(), MessageError> {
     let entries = message.entries.len();
     match message.msg_type {

@@ -1,4 +1,4 @@
-//! The services that the kernel's load balancer, IPVS, offers. They have no socket.
+//! Reads the services of IPVS, the kernel's load balancer. They accept connections without a socket, so the socket tables do not show them.
 //!
 //! The table in `/proc` exists only while the module is loaded. A request by netlink would load it on every host.
 
@@ -38,7 +38,7 @@ impl Ipvs {
         })
     }
 
-    /// The line of a service is followed by a line for each of its servers.
+    /// Parses `/proc/net/ip_vs`, in which the line of a service is followed by a line for each of its servers.
     fn parse(lines: impl Iterator<Item = String>) -> Ipvs {
         let mut ipvs = Ipvs::default();
         let mut has_service = false;

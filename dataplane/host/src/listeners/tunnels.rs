@@ -1,4 +1,7 @@
-//! The tunnel interfaces that are up, and the packets in which they carry their traffic.
+//! Reads the kernel's tunnel interfaces (WireGuard, VXLAN, Geneve, GRE and IP in IP) by netlink.
+//!
+//! A tunnel wraps its traffic in *outer packets*, such as UDP to port 51820, and a firewall must let those pass too. `Tunnels` lists them
+//! for the whole host, and `Link` finds them for one client.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -15,6 +18,7 @@ use crate::netlink::wire::{Message, NLM_F_DUMP, Writer, attribute, attributes, i
 use crate::routes::Routes;
 use crate::sockets::connections::TcpConnection;
 
+/// `RTM_GETLINK`.
 const GET_LINK: u16 = 18;
 /// `struct ifinfomsg`, and the position of its flags.
 const LINK_BYTES: usize = 16;
@@ -33,7 +37,7 @@ const IP_PROTOCOL: u16 = 9;
 const IP_ENCAPSULATION: u16 = 15;
 const VXLAN_PORT: u16 = 15;
 const GENEVE_PORT: u16 = 5;
-/// These pairs have the attribute for IPv4, and that for IPv6.
+/// The attributes for the remote address: the first for IPv4, the second for IPv6.
 const VXLAN_REMOTE: [u16; 2] = [2, 16];
 const GENEVE_REMOTE: [u16; 2] = [2, 7];
 
@@ -42,16 +46,16 @@ const CONTROLLER: u16 = 16;
 const GET_FAMILY: [u8; 4] = [3, 1, 0, 0];
 const FAMILY_ID: u16 = 1;
 const FAMILY_NAME: u16 = 2;
-/// The same for WireGuard's request for a device.
+/// The `struct genlmsghdr` of WireGuard's request for a device, and the attributes of a device.
 const GET_DEVICE: [u8; 4] = [0, 1, 0, 0];
 const DEVICE_NAME: u16 = 2;
 const DEVICE_PORT: u16 = 6;
 const DEVICE_PEERS: u16 = 8;
-/// In each of these peers.
+/// The attributes of each peer in `DEVICE_PEERS`.
 const PEER_KEY: u16 = 1;
 const PEER_ENDPOINT: u16 = 4;
 const PEER_NETWORKS: u16 = 9;
-/// In each of these networks.
+/// The attributes of each network in `PEER_NETWORKS`.
 const NETWORK_ADDRESS: u16 = 2;
 const NETWORK_PREFIX: u16 = 3;
 /// `struct sockaddr_in`.
@@ -64,13 +68,13 @@ const GRE: u8 = 47;
 /// The tunnels of this host.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Tunnels {
-    /// Those with a protocol of their own.
+    /// The tunnels with an IP protocol of their own, such as GRE.
     pub without_socket: Vec<Listener>,
-    /// The kinds of those that use UDP, by port.
+    /// The kind of each tunnel over UDP, such as `vxlan`, by its port.
     pub udp_ports: BTreeMap<u16, String>,
 }
 
-/// An interface that is up, and is no card.
+/// A virtual interface that is up. A physical one has no kind, and is not a `Link`.
 pub struct Link {
     /// Its name.
     pub name: String,
@@ -99,7 +103,7 @@ impl Tunnels {
         Ok(tunnels)
     }
 
-    /// Returns `None` if the interface is no tunnel, or is down.
+    /// Adds the interface in a netlink message, if it is a tunnel that is up. The `Option` only allows `?`.
     fn add(&mut self, link: &[u8]) -> Option<()> {
         let link = Link::parse(link)?;
         self.without_socket.extend(listeners(&link.name, &link.kind, &link.data));
@@ -260,6 +264,7 @@ fn socket_address(bytes: &[u8]) -> Option<SocketAddr> {
     Some(SocketAddr::new(ip_address(address)?.to_canonical(), port))
 }
 
+/// One listener for each IP protocol that a GRE or IP-in-IP tunnel receives. Empty for other interfaces.
 fn listeners(name: &str, kind: &str, data: &[u8]) -> Vec<Listener> {
     let (protocols, remote, encapsulation) = match kind {
         "gre" | "gretap" | "erspan" | "ip6gre" | "ip6gretap" | "ip6erspan" => {

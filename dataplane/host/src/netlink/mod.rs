@@ -15,9 +15,9 @@ use self::wire::{
     Message, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR, Writer, messages,
 };
 
-/// The kernel answers before the send call returns, so a longer wait is useless.
+/// Time limit for a response. The kernel responds before the send call returns, so a longer wait is useless.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// A part of a listing has up to 32 KiB. An error contains the refused message, which has up to 64 KiB.
+/// The size of the receive buffer. A part of a listing has up to 32 KiB, and an error contains the refused message of up to 64 KiB.
 pub const RECEIVE_BYTES: usize = 128 * 1_024;
 
 /// A socket for requests.
@@ -43,7 +43,8 @@ impl Socket {
         Ok(Socket { fd, sequence: 1, buffer: vec![0; RECEIVE_BYTES] })
     }
 
-    /// Sends a request and calls `each` for every answer. Returns false if a change made a listing inconsistent.
+    /// Sends a request whose payload `body` writes, and calls `each` for every response. Returns false if the data changed during a listing
+    /// (a netlink dump), which may then be inconsistent.
     pub fn ask(
         &mut self,
         kind: u16,
@@ -70,7 +71,8 @@ impl Socket {
         failed.map_or(Ok(consistent), |errno| Err(io::Error::from_raw_os_error(errno)))
     }
 
-    /// The payloads of a listing, which ends once it has at least `count`. Only closing the socket ends a listing early.
+    /// Requests a listing, and returns its payloads as soon as there are at least `count`. This consumes the socket, because only closing
+    /// it ends a listing early.
     pub fn list_first(mut self, kind: u16, header: &[u8], count: usize) -> io::Result<Vec<Vec<u8>>> {
         self.request(kind, NLM_F_DUMP, |request| request.raw(header))?;
         let (mut payloads, mut failed, mut is_done) = (Vec::new(), None, false);
@@ -155,7 +157,8 @@ pub fn set_receive_buffer(socket: &impl AsFd, bytes: usize) -> io::Result<()> {
     Ok(forced.or_else(|_| sockopt::set_socket_recv_buffer_size(socket, bytes))?)
 }
 
-/// Calls `each` for the messages that have arrived, in at most `datagrams`. Returns whether the kernel has lost some.
+/// Reads at most `datagrams` datagrams without waiting, and calls `each` for their messages. Returns whether messages were lost, usually
+/// because the socket's buffer overflowed.
 pub fn read_waiting(
     socket: &OwnedFd,
     buffer: &mut [u8],

@@ -1,4 +1,4 @@
-//! Reads and writes netlink messages. An invalid length ends the input and never causes a panic.
+//! Encodes and decodes netlink messages and their attributes. On input, an invalid length ends the iteration and never causes a panic.
 
 use std::net::IpAddr;
 
@@ -91,12 +91,12 @@ impl Writer {
         self.bytes.resize(aligned(self.bytes.len()), 0);
     }
 
-    /// The fixed part after the header.
+    /// Appends bytes as they are, for the fixed struct that follows the header of a message.
     pub fn raw(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// Bytes since `open`.
+    /// The number of bytes written since `open` began.
     pub fn since(&self, open: &Open) -> usize {
         self.bytes.len() - open.0
     }

@@ -1,6 +1,7 @@
-//! Reads the description of this host's network (`appliance_resources::network`). All calls block, except in `follow`.
+//! Reads this host's network into one description, whose types are in `appliance_resources::network`.
 //!
-//! `reader` puts the interfaces, the `bridges`, the DNAT rules, the `routing` and the [`resolvers`] together.
+//! `reader` combines the interfaces, the `bridges`, the DNAT rules, the `routing` and the [`resolvers`]. All calls block, except those in
+//! `follow`, which polls what is behind each bridge.
 
 mod bridges;
 mod follow;

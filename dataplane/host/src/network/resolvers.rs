@@ -1,4 +1,5 @@
-//! The DNS servers of this host, from its files.
+//! Finds the DNS servers that this host uses, from `resolv.conf` and from the settings of local caches such as systemd-resolved, dnsmasq
+//! and unbound.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -11,7 +12,8 @@ use appliance_resources::network::resolvers::{RESOLVERS_MAX, parse};
 use appliance_resources::protection::DNS_PORT;
 use rustix::net::netdevice::name_to_index;
 
-/// Programs can ask systemd-resolved although `resolv.conf` does not name it.
+/// The files with the servers of the C library and of systemd-resolved. The second always counts, because programs can ask systemd-resolved
+/// even if `resolv.conf` does not name it.
 const SYSTEM: [&str; 2] = ["etc/resolv.conf", "run/systemd/resolve/resolv.conf"];
 
 /// The files and directories with the upstream servers of other local caches.
@@ -31,11 +33,12 @@ const RESOLVED: [&str; 2] = ["etc/systemd/resolved.conf", "etc/systemd/resolved.
 /// The C library ignores further servers.
 const LIBRARY_SERVERS_MAX: usize = 3;
 
-/// These directories can also have large lists of blocked names.
+/// Upper limits for the size of a file and for the files of one directory, because a cache can also keep large lists of blocked names
+/// there.
 const FILE_BYTES_MAX: u64 = 64 * 1_024;
 const FILES_MAX: usize = 16;
 
-/// The servers on other machines. A file that cannot be read names none.
+/// The DNS servers on other machines that this host uses, directly or through a local cache. Unreadable files are skipped.
 pub fn read() -> BTreeSet<IpAddr> {
     read_below(Path::new("/"), is_own_address)
 }
@@ -67,7 +70,8 @@ pub fn in_hosts_file(name: &str) -> Option<IpAddr> {
     })
 }
 
-/// Whether programs ask systemd-resolved without DNS, while that encrypts its own queries. Then the host sees no response at all.
+/// Whether no DNS response on this host can be observed. That is the case if programs ask systemd-resolved through its NSS module, and
+/// systemd-resolved uses DNS over TLS.
 pub fn are_hidden() -> bool {
     are_hidden_below(Path::new("/"))
 }
@@ -88,7 +92,7 @@ fn are_hidden_below(root: &Path) -> bool {
     values.next_back().is_some_and(|value| !["", "no", "false", "off", "0"].contains(&value.trim()))
 }
 
-/// A link-local address needs the interface that follows it in its line.
+/// The socket address of a server. A link-local address gets the interface that follows it in `line`, as in `fe80::1%eth0`.
 fn with_zone(server: IpAddr, line: &str) -> SocketAddr {
     let zone = line.split_once('%').and_then(|(_, zone)| zone.split_whitespace().next());
     let index = |zone: &str| {
@@ -105,7 +109,8 @@ fn with_zone(server: IpAddr, line: &str) -> SocketAddr {
     }
 }
 
-/// The kernel chooses an address of this host as the source for that same address. No packet is sent.
+/// Whether an address belongs to this host. A UDP socket that connects to an own address gets that same address as its source. No packet is
+/// sent.
 fn is_own_address(address: IpAddr) -> bool {
     let any = Family::of_address(address).unspecified();
     let source = UdpSocket::bind((any, 0)).and_then(|socket| {
@@ -143,7 +148,7 @@ fn servers_in(path: &Path) -> Vec<IpAddr> {
     parse(&text_of(path))
 }
 
-/// Empty if the file cannot be read.
+/// The first `FILE_BYTES_MAX` bytes of a file. Empty if the file cannot be read.
 fn text_of(path: &Path) -> String {
     let mut bytes = Vec::new();
     // Opening a pipe would block.
@@ -153,7 +158,7 @@ fn text_of(path: &Path) -> String {
         return String::new();
     }
     if bytes.len() as u64 == FILE_BYTES_MAX {
-        // The beginning of an address can be another address.
+        // Drop the incomplete last line, because a truncated address can be another valid address.
         bytes.truncate(bytes.iter().rposition(|byte| *byte == b'\n').unwrap_or(0));
     }
     String::from_utf8_lossy(&bytes).into_owned()

@@ -1,4 +1,5 @@
-//! Reads those conditions of a rule by which the rules of Docker are recognised.
+//! Reduces a decoded rule to the few conditions by which Docker's rules are recognised, such as its interfaces and its destination. Any
+//! other condition becomes `Match::Other`.
 
 use appliance_resources::network::docker::Match;
 
@@ -30,6 +31,7 @@ pub fn read(rule: &[Expression]) -> Vec<Match> {
     matches
 }
 
+/// Interprets the comparison of the last loaded field with a constant. `None` if it is none of the known conditions.
 fn comparison(loaded: Option<Loaded>, operator: Operator, value: &[u8]) -> Option<Match> {
     use Loaded::{ArrivingName, LeavingName, Network, Protocol, Transport};
     use Operator::{Equal, NotEqual};
@@ -37,6 +39,7 @@ fn comparison(loaded: Option<Loaded>, operator: Operator, value: &[u8]) -> Optio
     // A name without a zero at its end is a prefix.
     let name = || Some(text(&value[..value.iter().position(|byte| *byte == 0)?]));
 
+    // The offsets are those of the destination address in IPv4 (16) and IPv6 (24), the protocol in IPv4 (9), and the destination port (2).
     Some(match (loaded?, operator) {
         (ArrivingName, Equal) => Match::Arriving(name()?),
         (ArrivingName, NotEqual) => Match::NotArriving(name()?),

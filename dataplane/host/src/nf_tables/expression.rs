@@ -1,6 +1,7 @@
-//! Decodes the expressions of a rule in another table, as nft or iptables-nft writes them. All readers of such rules use the result.
+//! Decodes the rules in the tables of other programs, as nft or iptables-nft writes them, from netlink attributes into `Expression`s.
 //!
-//! The numbers are those of `linux/netfilter/nf_tables.h`.
+//! In the kernel, a rule is a small program over registers: `tcp dport 22` loads two bytes of the packet into a register, and compares that
+//! register with 22. The numbers in this file are those of `linux/netfilter/nf_tables.h`.
 
 use appliance_resources::address::Family;
 
@@ -234,6 +235,7 @@ impl Verdict {
     pub(super) fn decode(data: &[u8]) -> Option<Verdict> {
         let verdict = Attributes(attribute(data, VERDICT)?);
 
+        // The codes are `NFT_CONTINUE`, `NFT_JUMP`, `NFT_GOTO`, `NFT_RETURN` and `NF_DROP`.
         Some(match verdict.number(VERDICT_CODE)?.cast_signed() {
             -1 => Verdict::Continue,
             -3 => Verdict::Jump(verdict.text(VERDICT_CHAIN)?),
@@ -349,7 +351,7 @@ impl<'a> Attributes<'a> {
         Some(Expression::Constant { register: self.register(REGISTER)?, value: self.value(CONTENT)? })
     }
 
-    /// A shift has no mask, and is not understood.
+    /// `None` for a shift, which has no mask and is not supported.
     fn bitwise(self) -> Option<Expression> {
         const FROM: u16 = 1;
         const TO: u16 = 2;
@@ -474,7 +476,7 @@ impl<'a> Attributes<'a> {
         Some(Expression::Load { register: self.register(register)?, value })
     }
 
-    /// The kernel has two numberings for the same memory: 1 to 4 for 16 bytes each, and 8 to 23 for 4 bytes each.
+    /// Reads a register number. The kernel has two numberings for the same memory: 1 to 4 for 16 bytes each, and 8 to 23 for 4 bytes each.
     fn register(self, kind: u16) -> Option<Register> {
         match self.number(kind)? as usize {
             number @ 1..=4 => Some((number - 1) * 4),

@@ -1,5 +1,7 @@
-//! Decodes the matches and targets that iptables-nft writes as extensions. Their layouts are those of `linux/netfilter/xt_*.h`, and
-//! their numbers are in the byte order of the host.
+//! Decodes the iptables matches and targets, such as `-m multiport` and `-j DNAT`, that iptables-nft stores inside nftables rules.
+//!
+//! Each has a name, a revision and a C struct as bytes, here called `info`. The offsets in this file are those of the structs in
+//! `linux/netfilter/xt_*.h`, whose numbers are in the byte order of the host.
 
 use std::net::IpAddr;
 
@@ -33,7 +35,7 @@ pub struct Match {
 /// What a match looks at, as far as a reader must know that.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MatchKind {
-    /// It only has this text.
+    /// A comment, which matches every packet.
     Comment(String),
     /// The header of TCP, UDP or SCTP. The number is the first destination port.
     Ports(u16),
@@ -111,7 +113,7 @@ impl Target {
     }
 }
 
-/// `None` if the match is not understood.
+/// The conditions that a match puts on a packet. `None` if the match is not understood.
 fn conditions(name: &str, revision: u32, info: &[u8], family: Family) -> Option<Vec<Condition>> {
     /// `XT_RECENT_SET`, without inversion: the match only remembers the client.
     const REMEMBERS: [u8; 2] = [2, 0];
@@ -139,7 +141,7 @@ fn statistic(info: &[u8]) -> Option<Vec<Condition>> {
     const RANDOM: u16 = 0;
     const CERTAIN: u32 = 1 << 31;
 
-    // The other mode has the number of packets that it skips between two matches.
+    // The mode `random` has a probability. The mode `nth` has the number of packets that it skips between two matches.
     let always = if short(info, 0)? == RANDOM { CERTAIN } else { 0 };
     let matches_all = short(info, 2)? == 0 && long(info, 4)? == always;
 
@@ -168,6 +170,7 @@ fn address_ranges(info: &[u8], family: Family) -> Option<Vec<Condition>> {
     let nets = |at: usize| Some(family.nets(&Ranges::new([(address(at)?, address(at + 16)?)])));
 
     let mut conditions = Vec::new();
+    // The flags 0x01 and 0x02 select the source and the destination, and 0x10 and 0x20 invert them.
     if flags & 0x01 != 0 {
         conditions.push(Condition::Packet(NatCondition::Source(nets(0)?)).negated_if(flags & 0x10 != 0));
     }
@@ -214,7 +217,7 @@ fn port_list(info: &[u8]) -> Option<Vec<Condition>> {
     Some(vec![Condition::Packet(NatCondition::Ports(ranges)).negated_if(*info.get(47)? != 0)])
 }
 
-/// The states and the original ports in `struct xt_conntrack_mtinfo3`. One unknown condition stands for its others.
+/// Reads the states and the original ports in `struct xt_conntrack_mtinfo3`. One unknown condition stands for all its other fields.
 fn connection(info: &[u8]) -> Option<Vec<Condition>> {
     let compared = short(info, 146)? & !short(info, 148)?;
     let states = short(info, 150)?;
@@ -230,7 +233,7 @@ fn connection(info: &[u8]) -> Option<Vec<Condition>> {
     Some(conditions.into_iter().map(Condition::Tracked).chain([UNKNOWN]).collect())
 }
 
-/// Reads the flags of `struct xt_set_info`.
+/// Whether a `struct xt_set_info` matches the packets whose source is in the set.
 fn finds_source_in_ipset(info: &[u8]) -> bool {
     const INVERTED: u8 = 1;
     const SOURCE: u8 = 2;
@@ -278,7 +281,8 @@ fn range_layout(info: &[u8]) -> (usize, usize) {
     if info.len() < 40 { (4, 4) } else { (0, 16) }
 }
 
-/// The value at an offset, if the end of its range is the same.
+/// Reads a range that has only one value. Its first value is at `at`, its last `step` bytes later, and each has `bytes` bytes. `None` if
+/// they differ.
 fn single(info: &[u8], at: usize, step: usize, bytes: usize) -> Option<&[u8]> {
     info.get(at..at + bytes).filter(|first| info.get(at + step..at + step + bytes) == Some(first))
 }
@@ -287,10 +291,12 @@ pub(super) fn port(bytes: &[u8]) -> Option<u16> {
     bytes.try_into().ok().map(u16::from_be_bytes)
 }
 
+/// The `u16` at an offset.
 fn short(info: &[u8], at: usize) -> Option<u16> {
     Some(u16::from_ne_bytes(*info.get(at..)?.first_chunk()?))
 }
 
+/// The `u32` at an offset.
 fn long(info: &[u8], at: usize) -> Option<u32> {
     Some(u32::from_ne_bytes(*info.get(at..)?.first_chunk()?))
 }

@@ -1,5 +1,8 @@
-//! Finds the bans in the filter table of iptables-legacy. The kernel shows that table only to iptables, so its listing is translated
-//! into the branches that the rules of nf_tables have.
+//! Finds the bans of a client in the filter table of iptables-legacy: the rules that drop its packets because of its address, as those of
+//! fail2ban do.
+//!
+//! The kernel shows that table only to iptables. So this file parses the output of `iptables -S` into the `Branch`es (conditions and an
+//! effect) that `bans` also searches for nftables.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,7 +26,7 @@ use crate::legacy_tables;
 /// Upper limit for the sets of ipset that are searched for a client. Each search starts a program.
 const SETS_MAX: usize = 16;
 
-/// The matches that ask nothing beyond their options.
+/// The match modules whose `-m` is no condition by itself, so that only their options count.
 const PLAIN_MATCHES: [&str; 7] = ["tcp", "udp", "multiport", "comment", "set", "state", "conntrack"];
 
 /// The rules by the name of their chain.
@@ -32,11 +35,11 @@ struct Filter(BTreeMap<String, Vec<Rule>>);
 #[derive(Default)]
 struct Rule {
     branch: Branch,
-    /// The program that maintains its set.
+    /// The program that maintains the ipset in this rule, such as CrowdSec.
     owner: Option<&'static str>,
 }
 
-/// For each set of sources that could be searched, its networks as far as they concern the client.
+/// For each ipset that was searched: the address of the client if the set contains it, and otherwise an empty list.
 type Sets<'a> = BTreeMap<&'a str, Vec<IpNet>>;
 
 /// The bans of a client. A host without that table has none.
@@ -155,7 +158,7 @@ fn condition(flag: &str, value: &str) -> Condition {
     on_packet.map_or(UNKNOWN, Condition::Packet)
 }
 
-/// Only a condition that each first packet meets can be a part of a ban.
+/// Parses a list of conntrack states. A ban must stop the first packet of a connection, so a list without `NEW` counts as unknown.
 fn states(names: &str) -> Condition {
     if names.split(',').any(|name| name == "NEW") {
         Condition::Tracked(ForwardCondition::States(vec![TrackedState::New]))

@@ -1,4 +1,4 @@
-//! Finds the other tables of the host that can drop packets.
+//! Finds out what else on this host can drop packets: other firewalls, such as ufw, and the forward filters of Docker and libvirt.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use super::ruleset::{Chain, Ruleset, Table};
 pub(crate) struct OtherFilters {
     /// The firewalls. Programs such as Docker and fail2ban do not count.
     pub(crate) firewalls: BTreeSet<String>,
-    /// The programs that drop forwarded packets which are not for their own guests.
+    /// The programs that drop forwarded packets unless they are for their own containers or virtual machines.
     pub(crate) forward_filters: BTreeSet<String>,
 }
 
@@ -55,7 +55,7 @@ impl Ruleset {
         found
     }
 
-    /// `None` on a host without Docker.
+    /// Docker's networks, as its rules show them. `None` on a host without Docker.
     fn docker_networks(&self) -> Option<Networks> {
         if !self.tables.values().any(|table| table.chains.contains_key(docker::MAIN_CHAIN)) {
             return None;

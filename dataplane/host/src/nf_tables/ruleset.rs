@@ -1,4 +1,5 @@
-//! The tables of other programs as values, from the kernel's messages. The readers of these tables are pure functions on them.
+//! An in-memory copy of the nftables tables of other programs, built from the kernel's netlink messages. `listing` fills it, and the other
+//! files of this folder analyse it without asking the kernel.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,7 +34,7 @@ pub(super) const ELEMENTS: u16 = 3;
 /// `NF_DROP`.
 const DROP: u32 = 0;
 
-/// The kernel allows only so many levels of jumps, but the rules can change while they are read.
+/// Upper limit for nested jumps in a search. The kernel has such a limit too, but rules that change while they are read could exceed it.
 pub(super) const DEPTH_MAX: usize = 16;
 
 /// The number of a family, and the name of a table.

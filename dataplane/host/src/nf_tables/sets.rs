@@ -1,4 +1,5 @@
-//! The sets and maps of other tables. The numbers are those of `linux/netfilter/nf_tables.h`.
+//! Decodes the sets and maps in the tables of other programs, and turns their elements into ranges of keys. The numbers are those of
+//! `linux/netfilter/nf_tables.h`.
 
 use super::expression::{Verdict, decode_value};
 use super::fields::{Range, before};
@@ -65,13 +66,14 @@ impl Set {
         self.flags & (HAS_TIMEOUTS | IS_DYNAMIC) != 0
     }
 
-    /// Takes the complete listing of its elements.
+    /// Stores the elements from a complete listing. They stay unknown if the set changes by itself or is too large.
     pub(super) fn fill(&mut self, mut entries: Vec<Entry>) {
         if self.changes_by_itself() || entries.len() > ELEMENTS_MAX {
             return;
         }
         entries.sort_by(|one, other| (&one.key, !one.ends_interval).cmp(&(&other.key, !other.ends_interval)));
 
+        // In a plain interval set, a range ends just before the key of the next entry.
         let has_edges = self.flags & (HAS_INTERVALS | IS_CONCATENATED) == HAS_INTERVALS;
         let element = |(position, entry): (usize, &Entry)| {
             let first = entry.key.clone()?;
@@ -87,7 +89,8 @@ impl Set {
             entries.iter().enumerate().filter(|(_, entry)| !entry.ends_interval).map(element).collect();
     }
 
-    /// Replaces its elements by the only one that matters to a reader, or by none.
+    /// Replaces the elements by the result of one lookup: the key that was found, or nothing. The search for bans asks only about one
+    /// client.
     pub(super) fn keep_only(&mut self, key: Option<&[u8]>) {
         let element = |key: &[u8]| Element { key: (key.to_vec(), key.to_vec()), data: Data::None };
 

@@ -1,4 +1,5 @@
-//! Calculates the change of the table `filter` of iptables.
+//! Calculates the input for `iptables-restore` that lets the connections of `--past-docker` pass Docker's FORWARD policy `DROP`. Our
+//! nftables table marks their packets, and a jump in FORWARD sends marked packets to our chain in the table `filter`.
 //!
 //! Our jump is the last rule of FORWARD, so it overrules only the policy. Before Docker 28, that policy also closes the ports that a
 //! container does not publish. So our chain accepts nothing that leaves at one of Docker's bridges.
@@ -8,8 +9,8 @@ use std::collections::BTreeSet;
 use appliance_resources::nat::PAST_DOCKER_CHAIN;
 use appliance_resources::network::docker::{MAIN_CHAIN, POLICY_CHAIN};
 
-/// This chain drops the packets to each of Docker's bridges. With the jump to it, a new network is closed even while the node is stopped.
-/// The versions without it drop those packets before our jump.
+/// Docker's chain that drops the packets to each of its bridges. Our chain jumps to it, so that a new Docker network is closed even while
+/// the node is stopped. Versions of Docker without this chain drop those packets before our jump.
 const ISOLATION_CHAIN: &str = "DOCKER-ISOLATION-STAGE-2";
 
 /// The chain for the administrator, whose rules can name any interface.
@@ -34,7 +35,8 @@ impl<'a> Listing<'a> {
         rules.filter_map(|(_, rule)| rule.split(' ').skip_while(|word| *word != "-o").nth(1))
     }
 
-    /// The input for `iptables-restore --noflush`. `None` if the table is right. Without a `mark`, it must have nothing of ours.
+    /// The input for `iptables-restore --noflush`, or `None` if the table needs no change. Without a `mark`, the script removes our chain
+    /// and our jump.
     pub(super) fn script(self, mark: Option<u32>, bridges: &BTreeSet<String>) -> Option<String> {
         let target = format!("-j {PAST_DOCKER_CHAIN}");
         let jumps = Vec::from_iter(self.rules_of(POLICY_CHAIN).filter(|rule| rule.ends_with(&target)));

@@ -1,6 +1,6 @@
-//! The established TCP connections of this host.
+//! Lists the established TCP connections of this host.
 //!
-//! They show whether an SSH session is newer than a trial.
+//! The node uses the list to find connections that it must end, and to tell whether an SSH session was opened after a trial began.
 
 use std::collections::BTreeSet;
 use std::io;

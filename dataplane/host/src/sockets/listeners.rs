@@ -7,8 +7,8 @@ use std::{fs, io};
 
 use crate::sockets::table::{self, Row, Transport};
 
-/// A raw socket for one of these protocols offers no service. It watches ICMP, IGMP, TCP or UDP, which the kernel handles, or
-/// it only sends.
+/// The protocols for which a raw socket offers no service. Such a socket only watches ICMP (1, 58), IGMP (2), TCP (6) or UDP (17), which
+/// the kernel handles, or it only sends (0, 255).
 const NO_SERVICE: [u8; 7] = [0, 1, 2, 6, 17, 58, 255];
 
 /// A socket that waits for packets.
@@ -29,7 +29,8 @@ pub fn list() -> io::Result<Vec<Listening>> {
     list_at(|local| !local.ip().is_loopback())
 }
 
-/// The sockets with some addresses and ports, which can be those of loopback too.
+/// The listening sockets whose local address `is_wanted` accepts, with their processes. TCP and UDP sockets at loopback addresses can be
+/// among them.
 pub fn list_at(is_wanted: impl Fn(SocketAddr) -> bool) -> io::Result<Vec<Listening>> {
     let mut sockets = list_without_processes()?;
     sockets.retain(|socket| is_wanted(socket.local));
@@ -41,7 +42,7 @@ pub fn list_at(is_wanted: impl Fn(SocketAddr) -> bool) -> io::Result<Vec<Listeni
     Ok(sockets)
 }
 
-/// Only their protocols and ports, which needs no look into the processes.
+/// The protocols and ports of the sockets that `list` returns. This is cheaper, because it does not search the processes.
 pub fn ports() -> io::Result<BTreeSet<(u8, u16)>> {
     // No other machine reaches a socket at a loopback address.
     let sockets = list_without_processes()?.into_iter().filter(|socket| !socket.local.ip().is_loopback());

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use appliance_resources::packet::{TCP, UDP};
 
-/// Where version 2 of the hierarchy is mounted: beside version 1, or alone.
+/// Where cgroup v2 is mounted: beside cgroup v1, or alone.
 const HIERARCHIES: [&str; 2] = ["/sys/fs/cgroup/unified", "/sys/fs/cgroup"];
 
 /// Upper limit for the folders that are searched for socket units.

@@ -1,4 +1,5 @@
-//! The options that limit which packets a listening socket gets, from sock_diag.
+//! Asks the kernel's sock_diag interface about listening sockets, for facts that `/proc/net` lacks: whether a socket is IPv6-only or bound
+//! to an interface, and its control group.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,9 +11,11 @@ use rustix::net::netlink::SOCK_DIAG;
 use crate::netlink::Socket;
 use crate::netlink::wire::{NLM_F_DUMP, Writer, attribute, ip_address};
 
+/// `SOCK_DIAG_BY_FAMILY`.
 const GET_SOCKETS: u16 = 20;
 /// `AF_INET` and `AF_INET6`.
 const FAMILIES: [u8; 2] = [2, 10];
+/// The bits of the states `TCP_LISTEN` and `TCP_CLOSE`. A UDP socket without a peer has the second.
 const LISTENING: u32 = 1 << 10;
 const UNCONNECTED: u32 = 1 << 7;
 /// `struct inet_diag_sockid`.
@@ -49,7 +52,7 @@ pub fn list(protocol: u8) -> io::Result<BTreeMap<u64, SocketOptions>> {
     list_with_duplicates(protocol).map(BTreeMap::from_iter)
 }
 
-/// The same with all sockets of the kernel itself, which share the inode 0.
+/// Like `list`, but keeps each of the kernel's own sockets, which all have the inode 0.
 pub(super) fn list_with_duplicates(protocol: u8) -> io::Result<Vec<(u64, SocketOptions)>> {
     let states = if protocol == TCP { LISTENING } else { UNCONNECTED };
     let mut socket = Socket::open(Some(SOCK_DIAG))?;

@@ -1,4 +1,4 @@
-//! Reads the kernel's tables of sockets, and finds the processes that have them.
+//! Reads the socket tables in `/proc/net`, and finds the process that owns a socket by searching `/proc/*/fd` for its inode.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use crate::sockets::socket_options::{self, SocketOptions};
 
-/// The name of the process that has the sockets of services before they start.
+/// The process name of systemd, which holds the socket of a socket-activated service.
 pub(crate) const SYSTEMD: &str = "systemd";
 
 pub(crate) const ESTABLISHED: u8 = 0x01;
@@ -40,7 +40,7 @@ impl Row {
         self.is_waiting(transport) && !self.local.ip().is_loopback()
     }
 
-    /// Whether it waits for clients, which may have to be on this host.
+    /// Whether the socket waits for clients, at any address including loopback.
     fn is_waiting(&self, transport: Transport) -> bool {
         self.state == if transport == Transport::Tcp { LISTENING } else { UNCONNECTED }
     }

@@ -1,6 +1,7 @@
-//! The ports of the programs behind tun devices, such as wireguard-go, OpenVPN and tailscaled.
+//! Finds the local ports of the VPN programs behind tun devices, such as wireguard-go, OpenVPN and tailscaled. The traffic of a device
+//! travels through these ports.
 //!
-//! Only `ctl` may look into these processes, so it sends the result to the node as a text.
+//! The node lacks the right to look into these processes. So `ctl` searches them, and sends the result to the node as text.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -14,7 +15,7 @@ const PORTS_MAX: usize = 32;
 /// How many open files of each process are searched. A program opens its device early, and a server can have a million files.
 const FILES_MAX: usize = 256;
 
-/// The local ports of the programs that have some tun devices, each with the device and the protocol number.
+/// The ports that were found, each as the name of the device, the protocol number and the port.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TunPorts(BTreeSet<(String, u8, u16)>);
 

@@ -1,4 +1,4 @@
-//! Encodes changes of set members as one netlink batch.
+//! Encodes changes of set members as one netlink batch, which is much faster than running nft.
 //!
 //! The kernel commits a batch completely or not at all. The length of a list of members has 16 bits, so a large change
 //! needs several messages.
@@ -97,9 +97,10 @@ pub(super) fn fill_batch(
     encoder.end(first)
 }
 
-/// Requests an acknowledgement for one message. The kernel sends errors without a request.
+/// Sets `NLM_F_ACK` in the encoded message with this sequence number. The kernel reports errors without that flag.
 fn request_acknowledgement(bytes: &mut [u8], sequence: u32) {
     let mut at = 0;
+    // `struct nlmsghdr` has the length at offset 0, the flags at 6 and the sequence number at 8.
     while let Some(header) = bytes.get_mut(at..at + 16) {
         let length = u32::from_ne_bytes([header[0], header[1], header[2], header[3]]) as usize;
         if header[8..12] == sequence.to_ne_bytes() {
@@ -147,6 +148,7 @@ impl Encoder<'_> {
         self.writer.end_message(message);
     }
 
+    /// Writes as many messages of the type `kind` as the members need.
     fn members(&mut self, (set, set_kind): (&str, SetKind), kind: u16, members: &[Element]) {
         let mut members = members.iter().peekable();
         while members.peek().is_some() {

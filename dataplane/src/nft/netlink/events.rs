@@ -1,8 +1,8 @@
 //! Receives the kernel's announcements of commits to nf_tables.
 //!
-//! The kernel sends one message for each changed object, and then one with the new generation and the process.
-//! Changes of our table are described in words for the report. If the socket's buffer overflows, the only event is
-//! `Overrun`.
+//! The kernel sends one message for each changed object, and then one with the new *generation* (its counter of commits) and the process.
+//! This file combines them into one `Commit`, and describes the changes of our table in words for the report. If the socket's buffer
+//! overflows, an `Overrun` stands for the lost events.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -15,7 +15,7 @@ use tokio::io::unix::AsyncFd;
 
 /// `NFNLGRP_NFTABLES`, as a bit.
 pub(super) const GROUP: u32 = 1 << (7 - 1);
-/// Loading 100,000 prefixes causes 200,000 messages of about 100 bytes.
+/// The size of the socket's buffer. Loading 100,000 prefixes causes 200,000 messages of about 100 bytes.
 const BUFFER_BYTES: usize = 16 * 1_024 * 1_024;
 /// Datagrams that one call of `drain` reads, in case other processes commit without end.
 const DRAIN_MAX: usize = 10_000;
@@ -64,6 +64,7 @@ pub struct Events {
 struct Reader {
     ready: Vec<Event>,
     changes: Vec<String>,
+    /// The number of further changes that did not fit into `changes`.
     unnamed: usize,
 }
 

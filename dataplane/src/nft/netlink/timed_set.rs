@@ -1,4 +1,5 @@
-//! Fills timed sets, and reads when their members expire.
+//! Fills *timed sets* by netlink, and reads how long their members remain. The kernel itself removes the members of such a set after a
+//! timeout, which ends a trial or a disarm without any process.
 
 use std::io;
 use std::time::Duration;

@@ -33,7 +33,7 @@ const POLICY: u16 = 16;
 const VERDICT_CODE: u16 = 1;
 const VERDICT_CHAIN: u16 = 2;
 
-/// A packet causes two messages for each policy, and they wait for up to a second.
+/// The size of the socket's buffer. A packet causes two messages for each policy, and they wait up to a second to be read.
 const BUFFER_BYTES: usize = 16 * 1_024 * 1_024;
 /// Datagrams that one call reads, in case another program traces all packets.
 const READ_MAX: usize = 50_000;
@@ -46,7 +46,7 @@ pub(crate) struct TraceEvent {
     pub(crate) family: u8,
     pub(crate) table: String,
     pub(crate) chain: String,
-    /// The rule. `None` at the end of a chain.
+    /// The handle of the rule. `None` at the end of a chain.
     pub(crate) handle: Option<u64>,
     pub(crate) outcome: Outcome,
     /// Only the first event in each base chain has the header and the interfaces.
@@ -88,7 +88,7 @@ impl TraceSocket {
         })
     }
 
-    /// Returns the events that have arrived, without waiting, and whether later ones were lost.
+    /// Returns the events that have arrived, without waiting, and whether the kernel has dropped any.
     pub(crate) fn read(&mut self) -> (Vec<TraceEvent>, bool) {
         let mut events = Vec::new();
         let each = |message: Message<'_>| {
@@ -150,7 +150,8 @@ fn event(message: Message<'_>) -> Option<TraceEvent> {
     })
 }
 
-/// Reads the headers. The kernel omits extension headers of IPv6, so the protocol of such a packet is the first of them.
+/// Reads the addresses, the protocol and the ports from the headers of a packet. The kernel omits the extension headers of IPv6, so such a
+/// packet gets the type of its first extension header as its protocol.
 pub(crate) fn flow(network: &[u8], transport: &[u8]) -> Option<Flow> {
     let (protocol, source, destination): (u8, IpAddr, IpAddr) = match network.first()? >> 4 {
         4 => (*network.get(9)?, bytes::<4>(network, 12)?.into(), bytes::<4>(network, 16)?.into()),
