@@ -49,6 +49,7 @@ pub fn replay<M: StateMachine>(config: &Config, machine: &mut M) -> Result<Repla
         let reason = "it does not exist".to_owned();
         return Err(WalError::Open { dir, reason }.into());
     }
+
     let applied_before = machine.applied_index();
     let mut log = Log::open(config, &[], applied_before)?;
     log.check_against(log.raft_applied_index(applied_before))?;
@@ -66,6 +67,7 @@ pub fn replay<M: StateMachine>(config: &Config, machine: &mut M) -> Result<Repla
         catch_failure(|| drop(machine.apply(&batch)))?;
         next += page.len() as u64;
     }
+
     catch_failure(|| machine.checkpoint())?;
     Ok(Replayed {
         applied_before,

@@ -91,6 +91,7 @@ impl ClusterView {
 /// Decides about a requested change. No other change may be in progress.
 pub(crate) fn decide(view: &ClusterView, change: MemberChange) -> Result<Decision, Refusal> {
     let steps = steps(view, change)?;
+
     let mut voters = view.voters.clone();
     for (kind, id) in &steps {
         match kind {
@@ -98,6 +99,7 @@ pub(crate) fn decide(view: &ClusterView, change: MemberChange) -> Result<Decisio
             _ => voters.remove(id),
         };
     }
+
     if voters != view.voters {
         check_quorum(view, &voters)?;
         if !voters.contains(&view.leader) {

@@ -31,8 +31,10 @@ impl<M: StateMachine> RaftCore<M> {
     pub(super) fn handle_ready(&mut self) -> Result<(), WalError> {
         let mut ready = self.node.ready();
         self.send_messages(ready.take_messages());
+
         let mut committed = ready.take_committed_entries();
         let mut applied = self.apply_durable(&ready, &mut committed)?;
+
         let restored = self.restore(&ready)?;
         self.append(&ready)?;
         self.send_messages(ready.take_persisted_messages());
@@ -41,14 +43,17 @@ impl<M: StateMachine> RaftCore<M> {
                 self.stop_diverged(loss);
             }
         }
+
         let mut light = self.node.advance_append(ready);
         if let Some(commit) = light.commit_index() {
             self.node.log_mut().set_commit(commit);
         }
         self.send_messages(light.take_messages());
+
         committed.append(&mut light.take_committed_entries());
         self.apply(&committed)?;
         applied |= !committed.is_empty();
+
         // Also after a restore without new entries. Otherwise raft looks for entries that the snapshot replaced.
         if restored || applied {
             self.node.advance_apply(self.machine.applied_index());
@@ -113,10 +118,12 @@ impl<M: StateMachine> RaftCore<M> {
         if metadata.index == 0 {
             return Ok(false);
         }
+
         // Raft receives a snapshot message only together with its file.
         let Some((metadata, file)) = self.snapshots.take_received(metadata.index, metadata.term) else {
             stop_member(format!("the snapshot of entry {} has no file", metadata.index))
         };
+
         self.node.log_mut().record_restore(&metadata)?;
         self.machine.restore(&file);
         snapshots::remove(&file);
@@ -124,6 +131,7 @@ impl<M: StateMachine> RaftCore<M> {
         if applied != metadata.index {
             stop_member(format!("the snapshot of entry {} has the state of entry {applied}", metadata.index));
         }
+
         self.node.log_mut().begin_after(&metadata)?;
         self.divergence.reset();
         self.members_changed();

@@ -134,6 +134,7 @@ impl Checker {
         if before.replace(answer.clone()).is_some() {
             return Err(format!("{request:?} at member {member} was answered twice, at last {answer:?}"));
         }
+
         match (request, answer) {
             (_, Answer::Dropped) => Err(format!("member {member} dropped the request {request:?}")),
             (Request::Write(number), Answer::Written(index)) => {
@@ -197,6 +198,7 @@ impl Checker {
                 may_be_members.insert(new);
             }
         }
+
         match self.all_members_ever().difference(&may_be_members).next() {
             Some(id) => Err(format!("{id} is a member, although every request to add it was refused")),
             None => Ok(()),
@@ -283,6 +285,7 @@ impl Checker {
         if status.is_leader() {
             self.check_leader(member, term)?;
         }
+
         let newest = self.terms.entry(member).or_insert(term);
         if term < *newest {
             return Err(format!("member {member} returned from term {newest} to {term}"));
@@ -290,12 +293,14 @@ impl Checker {
         *newest = term;
         self.check_commit(process, &status)?;
         self.check_members(process, member)?;
+
         let state = process.core.machine.state();
         if state.applied < process.checked_applied {
             let before = process.checked_applied;
             return Err(format!("member {member} returned from entry {before} to {}", state.applied));
         }
         process.checked_applied = state.applied;
+
         match self.history.history_hash(state.applied) {
             Some(history_hash) if history_hash != state.history_hash => {
                 Err(format!("member {member} has another state at entry {}", state.applied))
@@ -311,10 +316,12 @@ impl Checker {
         if status.commit < from {
             return Ok(());
         }
+
         let entries = log
             .entries(from, status.commit + 1, None, GetEntriesContext::empty(false))
             .map_err(|error| format!("member {} cannot read what it committed: {error}", status.node_id))?;
         process.checked_commit = status.commit;
+
         for entry in entries {
             let here = (entry.term, fingerprint(&entry));
             let known = *self.committed.entry(entry.index).or_insert(here);

@@ -88,6 +88,7 @@ impl Disk {
             synced: true,
             ..File::default()
         };
+
         let disk = Disk(Arc::new(Mutex::new(DiskState {
             files: image.files.iter().map(|(name, bytes)| (name.clone(), file(bytes))).collect(),
             deleted: BTreeMap::new(),
@@ -101,6 +102,7 @@ impl Disk {
             early_sync: false,
             on_power_cut: None,
         })));
+
         std::fs::create_dir_all(dir).expect("create the directory of a simulated disk");
         for name in image.files.keys() {
             std::fs::write(dir.join(name), b"").expect("create the name of a simulated file");

@@ -55,6 +55,7 @@ impl Simulation<'_> {
             self.request_change(victim);
             return Ok(());
         }
+
         // The width of each range is the weight of its fault.
         match self.rng.below(90) {
             0..=24 => self.cut_soon(victim),
@@ -130,12 +131,14 @@ impl Simulation<'_> {
         let any = pick(members.all().into_iter().collect());
         let voter = pick(members.voters.iter().copied().collect());
         let learner = pick(members.learners.iter().copied().collect());
+
         // A member that left the group keeps its log, so it can enter it again with the same id.
         let outside = self.members.iter().filter(|(id, member)| !member.lost && !members.all().contains(id));
         let mut outside: Vec<u64> = outside.map(|(id, _)| *id).collect();
         if outside.is_empty() && (self.members.len() as u64) < MEMBERS_MAX {
             outside.push(self.add_new_member());
         }
+
         let new = self.rng.pick(&outside).unwrap_or(any);
         let change = match self.rng.below(10) {
             0..=2 => MemberChange::AddLearner(new),
@@ -190,12 +193,14 @@ impl Simulation<'_> {
                 process.disk.cancel_cut();
             }
         }
+
         let ids: Vec<u64> = self.members.keys().copied().collect();
         for id in ids {
             // Its next wake may be far away, because its disk was slow.
             self.wake_at(id, self.now);
             self.restart(id)?;
         }
+
         loop {
             self.replace_lost()?;
             if self.statistics.quorums_lost > 0 {
@@ -263,6 +268,7 @@ impl Simulation<'_> {
         if let Some((id, requests)) = self.waiting().next() {
             return Some(format!("clients of {id} wait: {requests:?}"));
         }
+
         for (id, member) in self.members.iter().filter(|(_, member)| !member.lost) {
             let running = member.process.as_ref().filter(|process| !process.core.membership.stopping);
             let Some(process) = running else { return Some(format!("{id} is down")) };
@@ -270,9 +276,11 @@ impl Simulation<'_> {
             leaders.extend(status.is_leader().then_some(*id));
             states.push((*id, status.commit, status.applied, process.core.machine.state().history_hash));
         }
+
         if members.is_joint() || leaders.len() != 1 {
             return Some(format!("{members:?}, leaders {leaders:?}"));
         }
+
         let equal = states.iter().all(|(_, commit, applied, history_hash)| {
             commit == applied && (*commit, *history_hash) == (states[0].1, states[0].3)
         });

@@ -78,13 +78,16 @@ impl Members {
             members.learners.append(&mut members.next);
             return self.is_joint().then_some(members);
         }
+
         if self.is_joint() {
             return None;
         }
+
         let joint = explicit || change.get_changes().len() > 1;
         if joint {
             members.outgoing = members.voters.clone();
         }
+
         change.get_changes().iter().for_each(|single| members.change(single));
         let differing = members.voters.symmetric_difference(&self.voters).count();
         (!members.voters.is_empty() && (joint || differing <= 1)).then_some(members)

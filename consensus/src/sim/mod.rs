@@ -140,6 +140,7 @@ fn run_schedules(seeds: &[u64], bug: Option<InjectedBug>) -> Result<Statistics, 
             });
         }
     });
+
     match failed.into_inner() {
         u64::MAX => Ok(*lock(&total)),
         seed => {
@@ -169,6 +170,7 @@ fn no_schedule_breaks_a_guarantee() {
     if let Some(seed) = number_from_env("SIM_SEED") {
         return run_and_report(seed, usize::MAX);
     }
+
     let first = number_from_env("SIM_FIRST").unwrap_or(1);
     let seeds: Vec<u64> = (first..first + number_from_env("SIM_SEEDS").unwrap_or(SEEDS)).collect();
     let started = std::time::Instant::now();
@@ -176,6 +178,7 @@ fn no_schedule_breaks_a_guarantee() {
         run_and_report(seed, TRACE_LINES);
         panic!("seed {seed} failed once, but not when it ran again: {broken}");
     });
+
     let (elapsed, count) = (started.elapsed(), seeds.len());
     println!("{count} schedules in {elapsed:?}, {:.1} per second", count as f64 / elapsed.as_secs_f64());
     println!("{statistics:?}");

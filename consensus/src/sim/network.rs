@@ -66,6 +66,7 @@ impl Network {
         let Some(one) = leader.filter(|_| rng.percent(50)).or_else(|| rng.pick(members)) else {
             return "no link to cut".to_owned();
         };
+
         let others = members.iter().copied().filter(|id| *id != one);
         match rng.below(6) {
             0 => {

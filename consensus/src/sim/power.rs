@@ -47,6 +47,7 @@ impl Simulation<'_> {
         else {
             return Ok(());
         };
+
         member.starts += 1;
         let data_dir = data_dir_of(self.folder, id, member.starts);
         let config = Config { node_id: id, data_dir, ..self.schedule.config.clone() };
@@ -57,13 +58,16 @@ impl Simulation<'_> {
         if self.schedule.bug == Some(InjectedBug::EarlySync) {
             disk.sync_early();
         }
+
         let wrong_from = self.schedule.wrong_from(id);
         let state_machine = TestStateMachine::open(id, disk.clone(), self.history.clone(), wrong_from);
         let initial_voters: Vec<u64> = (1..=self.schedule.voters).collect();
         let initial_voters = if id <= self.schedule.voters { &initial_voters[..] } else { &[] };
+
         // The third argument is the incarnation, a number that is unique for each start of each member.
         let process = Process::start(&config, initial_voters, id << 32 | member.starts, disk, state_machine)
             .map_err(|error| format!("member {id} does not start: {error}"))?;
+
         member.tick_due = self.now + member.tick_length;
         member.busy_until = self.now;
         member.wakes_at = u64::MAX;

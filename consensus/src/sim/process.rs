@@ -144,10 +144,12 @@ impl Process {
             let clients = clients.clone();
             move || lock(&clients).fail_waiting()
         });
+
         let send = sender(disk.clone(), sent.clone());
         let mut core = RaftCore::start(config, state_machine, initial_voters, incarnation, send)
             .map_err(|error| error.to_string())?;
         core.recover().map_err(|error| error.to_string())?;
+
         let dir = config.data_dir.clone();
         Ok(Process {
             core,
@@ -185,6 +187,7 @@ impl Process {
             self.core.tick().map_err(|error| error.to_string())?;
             self.core.machine.purge();
         }
+
         self.core.process_ready().map_err(|error| error.to_string())?;
         if let Some(detail) = &self.core.diverged {
             return Err(format!("it diverged: {detail}"));
@@ -192,6 +195,7 @@ impl Process {
         if self.export.is_none() {
             self.export = self.core.begin_checkpoint();
         }
+
         self.stop_if_requested(tick);
         lock(&self.clients).collect_answers();
         Ok(())

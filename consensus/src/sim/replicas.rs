@@ -23,15 +23,18 @@ impl Simulation<'_> {
             self.sessions.remove(&id);
             self.reject_former_member(id);
         }
+
         if is_in_group || self.sessions.contains_key(&id) || !self.rng.percent(CONNECT_PERCENT) {
             return;
         }
+
         let is_source = |process: &Process| process.core.node.is_in_group();
         let sources =
             self.members.iter().filter(|(_, member)| member.process.as_ref().is_some_and(is_source));
         let sources: Vec<u64> = sources.map(|(source, _)| *source).collect();
         let Some(source) = self.rng.pick(&sources) else { return };
         let Some(delay) = self.network.arrivals(source, id).first().copied() else { return };
+
         self.sessions_started += 1;
         let number = self.sessions_started;
         let (group, arrives_at) = (GroupStatus::default(), self.now + delay);

@@ -227,15 +227,18 @@ impl<'a> Simulation<'a> {
             self.wake_at(id, until);
             return Ok(());
         }
+
         let tick = now >= member.tick_due;
         if tick {
             member.tick_due = now + member.tick_length;
         }
+
         let inputs = std::mem::take(&mut member.inbox);
         let (syncs, was_exporting) = (process.disk.syncs(), process.is_exporting());
         let result = process.run_once(inputs, tick);
         let member = self.members.get_mut(&id).expect("a member");
         member.busy_until = now + (process.disk.syncs() - syncs) * member.sync_time;
+
         let export = (process.is_exporting() && !was_exporting).then_some(member.starts);
         if let Some(starts) = export {
             let delay = self.rng.between(1, 500);
@@ -266,16 +269,19 @@ impl<'a> Simulation<'a> {
             }
             self.send(id, sent);
         }
+
         for (request_id, answer) in process.take_answers() {
             self.deliver_answer(request_id, id, &answer)?;
         }
         if process.disk.is_off() {
             return self.end_process(id, process);
         }
+
         result.map_err(|error| format!("member {id} stopped: {error}"))?;
         self.checker.check_process(&mut process)?;
         let status = process.status();
         self.mix(id ^ status.term << 8 ^ status.commit << 24 ^ status.last << 40 ^ self.now << 16);
+
         let member = self.members.get_mut(&id).expect("a member");
         member.process = Some(process);
         let next = member.tick_due.max(member.busy_until).max(self.now + 1);
@@ -311,6 +317,7 @@ impl<'a> Simulation<'a> {
         {
             arrivals.extend(arrivals.first().copied());
         }
+
         self.trace(|| format!("{from}>{to} {} {arrivals:?}", describe(&payload)));
         if matches!(payload, Payload::Snapshot { .. }) {
             let ok = !arrivals.is_empty();
@@ -318,6 +325,7 @@ impl<'a> Simulation<'a> {
         } else if arrivals.is_empty() && self.rng.percent(30) {
             self.arrive_later(from, 1, Input::Unreachable { member: to });
         }
+
         for delay in arrivals {
             self.arrive_later(to, delay, Input::Step { from, payload: payload.clone() });
         }

@@ -47,6 +47,7 @@ impl History {
                 first.0, first.1
             ));
         }
+
         if let Some(number) = command {
             let before = *entries.written.entry(number).or_insert(index);
             if before != index {
@@ -134,6 +135,7 @@ impl StateMachine for TestStateMachine {
                 self.history.add(self.member, *index, number(command), state.history_hash);
             }
         }
+
         self.disk.change_state_files(|files| files.later.push(state.clone()));
         self.state = state;
         self.disk.step();

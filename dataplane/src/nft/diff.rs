@@ -109,6 +109,7 @@ impl<'a> Changes<'a> {
                 self.map_elements.push(MapElement { map: name, interface, verdict, replaces: now.is_some() });
             }
         }
+
         let stale =
             known.into_iter().flat_map(|elements| elements.keys()).filter(|key| !wanted.contains_key(*key));
         self.stale_map_elements.extend(stale.map(|interface| (name, &interface[..])));

@@ -192,6 +192,7 @@ impl Elements {
         if self.is_same(older) {
             return delta;
         }
+
         let (mut new, mut old) = (Cursor::new(self), Cursor::new(older));
         loop {
             while new.skip_shared(&mut old) {}

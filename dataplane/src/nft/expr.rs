@@ -281,7 +281,7 @@ pub enum Expr {
     Priority(u32),
     /// `ct status & 0x1400 == 0x400`: an operator has ended the connection (`crate::connections`).
     Severed,
-    /// `ct status & 0x402 == 0x2`: the connection is established, and no operator has ended it.
+    /// `ct status & 0x402 == 0x2`: the connection is established, and not `Severed`.
     Established,
     /// `ct label 97`: the connection has this bit of its label.
     HasLabel(u8),

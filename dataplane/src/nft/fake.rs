@@ -84,6 +84,7 @@ impl FakeNft {
                 _ => {}
             }
         }
+
         self.actual = next;
         self.generation += 1;
         self.log.push(transaction.to_vec());

@@ -25,6 +25,7 @@ pub(crate) fn labels_of(resource: &AnyResource) -> Labels {
         labels.insert(labels::NAMESPACE.to_owned(), namespace.clone());
         labels.insert(labels::NAMESPACE_NAME.to_owned(), namespace);
     }
+
     if let AnyResource::WorkloadEndpoint(endpoint) = resource {
         labels.retain(|name, _| {
             !name.starts_with(labels::NAMESPACE_PREFIX) && !name.starts_with(labels::SERVICE_ACCOUNT_PREFIX)

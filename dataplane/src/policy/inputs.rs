@@ -127,6 +127,7 @@ impl Inputs {
         if is_ignored || !has_effect {
             return None;
         }
+
         let was_unusable = match now.as_ref().filter(|now| now.problem().is_some()) {
             Some(now) => self.unusable.insert(key.clone(), now.clone()),
             None => self.unusable.remove(&key),
@@ -134,6 +135,7 @@ impl Inputs {
         if POLICIES.contains(&key.kind) {
             return Some(ResourceChange { key, before: was_unusable, now });
         }
+
         let known = self.resources.entry(key.kind).or_default();
         let before = match &now {
             Some(now) => known.insert(key.clone(), now.clone()),

@@ -39,9 +39,11 @@ fn printed(case: &Path) -> String {
         }
         text.push('\n');
     }
+
     for refusal in &desired.report.refusals {
         text.push_str(&format!("# refused: {} {}: {}\n", refusal.kind, refusal.name, refusal.reason));
     }
+
     for notice in &desired.notices {
         text.push_str(&format!("# WARN {notice}\n"));
     }

@@ -52,6 +52,7 @@ impl LastScript {
                 }
             }
         }
+
         let text = script::boot(&ruleset);
         let checksum = script_files::write(directory, &text)?;
         Ok(LastScript {

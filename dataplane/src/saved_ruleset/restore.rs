@@ -38,6 +38,7 @@ pub enum RestoreError {
 pub async fn restore(nft: &Path, directory: &Path, table: &str) -> Result<Restored, RestoreError> {
     let scripts = script_files::read(directory)?;
     let Some(best) = scripts.first() else { return Ok(Restored::NothingSaved) };
+
     let mut kernel = Kernel::open(nft, table);
     let found = match kernel.text().await? {
         None => Restored::MissingTable,
@@ -49,6 +50,7 @@ pub async fn restore(nft: &Path, directory: &Path, table: &str) -> Result<Restor
         }
         Some(_) => Restored::EmptyTable,
     };
+
     let mut last_error = RestoreError::from(ScriptFileError::Damaged { directory: directory.to_owned() });
     for script in scripts {
         script.log_problem();

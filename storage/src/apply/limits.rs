@@ -198,6 +198,7 @@ fn check_operations(
             "{prefixes} compares of a whole prefix; a transaction has at most {prefixes_max}"
         ));
     }
+
     let keys = compare.iter().map(Compare::key).chain(branches.iter().flatten().map(|op| op.key));
     for length in keys.map(|key| key.as_bytes().len()) {
         if length == 0 || length > KEY_BYTES_MAX {
@@ -205,6 +206,7 @@ fn check_operations(
         }
     }
     branches.iter().try_for_each(|ops| check_written_once(ops))?;
+
     let compared = compare.iter().map(|compare| match compare {
         Compare::Value { key, equals } => key.as_bytes().len() + equals.len(),
         other => other.key().as_bytes().len(),

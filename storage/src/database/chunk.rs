@@ -98,6 +98,7 @@ impl BlobReader {
                 blob
             }
         };
+
         if blob.bytes.len() > blob.length || blob.parts > parts(blob.length) {
             return Err(format!("row {} exceeds the length of its blob", key.escape_ascii()));
         }

@@ -104,11 +104,13 @@ impl Db {
         let mut buffered = self.writer.read_buffer(|buffer| buffer.range(tree, from)).into_iter().peekable();
         let range = (Bound::Included(from.to_vec()), Bound::<Vec<u8>>::Unbounded);
         let mut rows = self.sled.call(|| Ok(self.sled.tree(tree).range(range)))?;
+
         let mut untouched_bytes = 0;
         loop {
             let stored = self.sled.call(|| rows.next().transpose())?;
             let before =
                 |key: &Vec<u8>| stored.as_ref().is_none_or(|(next, _)| key.as_slice() < next.as_ref());
+
             // First come the buffered rows that sort before the next row of sled. A value of `None` is a deletion.
             while let Some((key, value)) = buffered.next_if(|(key, _)| before(key)) {
                 if let Some(value) = value
@@ -117,6 +119,7 @@ impl Db {
                     return Ok(());
                 }
             }
+
             let Some((key, value)) = stored else { return Ok(()) };
             let value = match buffered.next_if(|(newer, _)| newer.as_slice() == key.as_ref()) {
                 Some((_, newer)) => newer,
@@ -126,6 +129,7 @@ impl Db {
             if !each(&key, &value)? {
                 return Ok(());
             }
+
             // See `CACHE_TOUCH_BYTES`.
             untouched_bytes += value.len();
             if untouched_bytes >= CACHE_TOUCH_BYTES {

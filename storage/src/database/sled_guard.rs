@@ -75,6 +75,7 @@ impl SledGuard {
             let trees = [sled.open_tree("meta")?, sled.open_tree("rev")?, sled.open_tree("sm")?];
             Ok((sled, trees))
         })?;
+
         let main = path.join("db");
         let main = File::open(&main).map_err(|error| Fatal::io("open", &main, &error))?;
         Ok(SledGuard {

@@ -85,9 +85,11 @@ fn first_state(old: &State, to: &NewCluster, records: Fingerprint) -> Result<Sta
     let revision = highest.0.checked_add(to.revision_jump).filter(|revision| *revision < u64::MAX);
     let revision = Revision(revision.ok_or(SnapshotError::Revision(highest, to.revision_jump))?);
     let applied = to.applied.to_be_bytes();
+
     // The label distinguishes this hash from that of a normal revision.
     let parts = [b"new cluster".as_slice(), &to.cluster.0, &applied];
     let history_hash = old.history_hash.next(revision, parts.into_iter());
+
     // No revision is retained, because the new revision has no events.
     Ok(State {
         applied: to.applied,

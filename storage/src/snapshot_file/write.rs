@@ -67,6 +67,7 @@ impl Snapshot {
         for (key, value) in &self.requests {
             out.row(Tree::Sm, key, value)?;
         }
+
         let last = self.head.state.revision;
         self.db.scan::<SnapshotError>(Tree::Rev, &[], |key, value| {
             let damaged = |text| SnapshotError::Fatal(self.db.fail(Fatal::Damaged(text)));

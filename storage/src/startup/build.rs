@@ -37,6 +37,7 @@ pub(crate) fn build<R: Read>(
     if head.state.applied < applied {
         return Err(SnapshotError::Older { found: head.state.applied, applied });
     }
+
     let path = directory.next_database()?;
     let built = build_in(&path, directory.lock(), frames, &head, options, format);
     if built.is_err() {
@@ -44,6 +45,7 @@ pub(crate) fn build<R: Read>(
         let _ = fs::remove_dir_all(&path);
     }
     let built = built?;
+
     // Sync the name of the database first, or CURRENT could name a missing one after a power failure.
     sync_directory(directory.path())?;
     directory.make_current(&path)?;

@@ -180,6 +180,7 @@ impl Watcher {
         if self.phase == Phase::Live && lag > self.shared.watch_lag_revisions {
             return Err(WatchClosed::TooSlow { delivered });
         }
+
         let (db, _pin) = {
             let core = self.shared.read();
             let compacted = core.state.compacted;
@@ -188,6 +189,7 @@ impl Watcher {
             }
             (core.db.clone(), core.pin())
         };
+
         let from = delivered.next().max(Revision::FIRST.next());
         let until = until.0.min(from.0.saturating_add(DISK_PAGE_REVISIONS - 1));
         let (mut changes, mut bytes) = (Vec::new(), 0);

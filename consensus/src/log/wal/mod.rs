@@ -97,6 +97,7 @@ impl Wal {
             enable_log_recycle: false,
             ..raft_engine::Config::default()
         };
+
         let files = WalFiles::default();
         // raft-engine panics if the sync of a new file fails.
         let engine =

@@ -214,6 +214,7 @@ impl PartFile {
         if let Some(folder) = self.path.parent() {
             fs::create_dir_all(folder).map_err(|error| failed("create the directory of", error))?;
         }
+
         let mut file = File::create_new(&self.path).map_err(|error| failed("create", error))?;
         let mut checksum = BodyChecksum::default();
         loop {

@@ -120,6 +120,7 @@ pub(crate) fn write<E>(
         out.truncate(start);
         return Err(error);
     }
+
     let frame = &mut out[start..];
     let size = frame.len() - HEADER_BYTES;
     debug_assert!(size <= FRAME_BYTES_MAX, "the receiver rejects a body of {size} bytes");
@@ -127,6 +128,7 @@ pub(crate) fn write<E>(
     frame[..4].copy_from_slice(&length.to_le_bytes());
     frame[4] = FORMAT;
     frame[5] = kind as u8;
+
     let checksum = checksum(&frame[..6], &frame[HEADER_BYTES..]);
     frame[6..HEADER_BYTES].copy_from_slice(&checksum.to_le_bytes());
     Ok(())
@@ -160,18 +162,22 @@ pub(crate) fn split(buffer: &mut BytesMut, limit: usize) -> Result<Split, FrameE
     if format != FORMAT {
         return Err(FrameError::Format(format));
     }
+
     let kind = Kind::of(kind).ok_or(FrameError::Kind(kind))?;
     if size > limit {
         return Err(FrameError::TooLarge { size, limit });
     }
+
     let end = HEADER_BYTES + size;
     if buffer.len() < end {
         return Ok(Split::Missing(end - buffer.len()));
     }
+
     let expected = u32::from_le_bytes([c0, c1, c2, c3]);
     if checksum(&buffer[..6], &buffer[HEADER_BYTES..end]) != expected {
         return Err(FrameError::Checksum);
     }
+
     let mut frame = buffer.split_to(end).freeze();
     frame.advance(HEADER_BYTES);
     Ok(Split::Frame(Frame { kind, body: frame }))

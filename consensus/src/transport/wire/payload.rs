@@ -94,6 +94,7 @@ pub(crate) fn split_append(mut message: Message) -> Vec<Message> {
     if message.msg_type != MessageType::MsgAppend || total <= APPEND_BYTES_MAX {
         return vec![message];
     }
+
     let mut appends = Vec::new();
     let (mut entries, mut bytes) = (Vec::new(), 0);
     for entry in message.take_entries().into_vec() {

@@ -123,9 +123,11 @@ impl<'a> WireMessage<'a> {
             context: Bytes::copy_from_slice(self.context),
             ..Message::default()
         };
+
         let entries = self.entries.into_iter().map(WireEntry::into_entry).collect::<Result<Vec<_>, _>>()?;
         message.set_entries(entries.into());
         validate::check(&message)?;
+
         match (kind, self.snapshot) {
             (MessageType::MsgSnapshot, Some(snapshot)) => {
                 let snapshot = snapshot.into_snapshot()?;
@@ -217,6 +219,7 @@ impl<'a> WireSnapshot<'a> {
         if self.data.len() > SNAPSHOT_DATA_BYTES_MAX {
             return Err(MessageError::Snapshot);
         }
+
         let conf_state = ConfState {
             voters: self.voters,
             learners: self.learners,
@@ -225,6 +228,7 @@ impl<'a> WireSnapshot<'a> {
             auto_leave: self.auto_leave,
             ..ConfState::default()
         };
+
         let mut metadata =
             SnapshotMetadata { index: self.index, term: self.term, ..SnapshotMetadata::default() };
         metadata.set_conf_state(conf_state);

@@ -57,6 +57,7 @@ pub(crate) fn check(message: &Message) -> Result<(), MessageError> {
     if let Some(number) = numbers.into_iter().find(|number| *number > NUMBER_MAX) {
         return Err(MessageError::Number(number));
     }
+
     // Raft takes a message without a term for a local one. Only a read index request has no term, and raft panics
     // when it forwards one that has.
     if (message.term == 0) != (message.msg_type == MessageType::MsgReadIndex) {
@@ -65,6 +66,7 @@ pub(crate) fn check(message: &Message) -> Result<(), MessageError> {
     if message.context.len() > CONTEXT_BYTES_MAX {
         return Err(MessageError::Context(message.context.len()));
     }
+
     // Raft panics when it answers a vote request with a negative priority before it has a term.
     if message.priority != 0 || message.deprecated_priority != 0 || message.request_snapshot != 0 {
         return Err(MessageError::UnusedField);

@@ -280,10 +280,12 @@ fn listeners(name: &str, kind: &str, data: &[u8]) -> Vec<Listener> {
         }
         _ => return Vec::new(),
     };
+
     // A tunnel inside UDP has a socket.
     if attribute(data, encapsulation).is_some_and(|value| value != [0, 0]) {
         return Vec::new();
     }
+
     let remote = attribute(data, remote).and_then(ip_address);
     let family = if kind.starts_with("ip6") { Family::V6 } else { Family::V4 };
     let listener = |protocol| Listener {

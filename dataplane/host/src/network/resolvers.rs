@@ -176,6 +176,7 @@ fn servers_of_a_cache_count_only_if_the_host_uses_one() {
             .map(IpAddr::to_string)
             .collect::<Vec<_>>()
     };
+
     assert_eq!(after_writing("etc/resolv.conf", b"# B\xfcro\nnameserver 10.0.0.1"), ["10.0.0.1"]);
     assert_eq!(after_writing("etc/dnsmasq.d/upstream", b"server=10.0.0.2"), ["10.0.0.1"]);
     assert_eq!(after_writing("etc/resolv.conf", b"nameserver 127.0.0.53"), ["10.0.0.2"]);

@@ -76,6 +76,7 @@ fn list_without_processes() -> io::Result<Vec<Listening>> {
         inode: row.inode,
         process: String::new(),
     };
+
     let mut sockets = Vec::new();
     for (transport, rows) in
         [(Transport::Tcp, table::waiting(Transport::Tcp)?), (Transport::Udp, udp_servers()?)]
@@ -84,6 +85,7 @@ fn list_without_processes() -> io::Result<Vec<Listening>> {
             sockets.push(describe(row, transport as u8, row.local.port()));
         }
     }
+
     for row in table::read_raw()? {
         if let Ok(protocol) = u8::try_from(row.local.port())
             && !NO_SERVICE.contains(&protocol)
@@ -126,6 +128,7 @@ fn parse_groups(igmp: &str, igmp6: &str) -> BTreeMap<String, BTreeSet<IpAddr>> {
             groups.entry(interface.to_owned()).or_default().insert(group);
         }
     };
+
     // The line of an interface is followed by an indented line for each group.
     let mut interface = "";
     for line in igmp.lines() {
@@ -136,6 +139,7 @@ fn parse_groups(igmp: &str, igmp6: &str) -> BTreeMap<String, BTreeSet<IpAddr>> {
             add(interface, Ipv4Addr::from(number.to_ne_bytes()).into());
         }
     }
+
     for line in igmp6.lines() {
         if let [_, interface, group, ..] = line.split_whitespace().collect::<Vec<_>>()[..]
             && let Ok(number) = u128::from_str_radix(group, 16)

@@ -119,6 +119,7 @@ fn address(text: &str) -> Option<SocketAddr> {
         let digits = address.get(8 * index..8 * index + 8)?;
         Some(u32::from_str_radix(digits, 16).ok()?.to_ne_bytes())
     };
+
     let address = match address.len() {
         8 => IpAddr::V4(Ipv4Addr::from(word(0)?)),
         32 => {

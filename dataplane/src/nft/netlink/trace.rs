@@ -136,6 +136,7 @@ fn event(message: Message<'_>) -> Option<TraceEvent> {
         (_, 1) => Outcome::Accept,
         _ => Outcome::Taken,
     };
+
     let transport = message.attribute(TRANSPORT_HEADER).unwrap_or_default();
     Some(TraceEvent {
         id: be32(message.attribute(ID)?)?,
