@@ -32,6 +32,7 @@ impl LinkConditions {
 /// The links between the members.
 pub(crate) struct Network {
     pub(crate) conditions: LinkConditions,
+    /// The links that deliver nothing, as pairs of sender and receiver.
     cut: BTreeSet<(u64, u64)>,
     rng: Rng,
 }
@@ -65,6 +66,7 @@ impl Network {
         let Some(one) = leader.filter(|_| rng.percent(50)).or_else(|| rng.pick(members)) else {
             return "no link to cut".to_owned();
         };
+
         let others = members.iter().copied().filter(|id| *id != one);
         match rng.below(6) {
             0 => {
@@ -97,6 +99,7 @@ impl Network {
         }
     }
 
+    /// Cuts all links between `side` and the other members, except those of the member `bridge`.
     fn split(&mut self, members: &[u64], side: &BTreeSet<u64>, bridge: Option<u64>) {
         for from in members {
             for to in members {

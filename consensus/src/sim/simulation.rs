@@ -1,4 +1,7 @@
-//! Runs a schedule: members, network, clients and time, as one list of events.
+//! The main loop of the simulation. It takes the events of one run (a *schedule*) in the order of simulated time, lets the members process
+//! them, and shows their output to the `Checker`. All times are in milliseconds.
+//!
+//! `faults`, `power` and `replicas` have the other methods of `Simulation`.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -27,14 +30,16 @@ const SNAPSHOT_REPORT_DELAY: u64 = 600;
 /// One member, over all starts of its process.
 pub(crate) struct Member {
     pub(crate) process: Option<Process>,
+    /// The content of the disk, from which the next process starts.
     pub(super) image: Image,
     pub(super) starts: u64,
-    /// Inputs that it has not processed.
+    /// The inputs that the member has not processed yet.
     pub(super) inbox: VecDeque<Input>,
-    /// Until then its thread waits for the disk, or the process is paused.
+    /// Until this time the member processes nothing, because it waits for its disk or is paused.
     pub(crate) busy_until: u64,
     pub(super) tick_due: u64,
     pub(crate) tick_length: u64,
+    /// The time of its next `Event::Wake`, or `u64::MAX` if none is planned.
     pub(super) wakes_at: u64,
     /// Milliseconds of a sync.
     pub(crate) sync_time: u64,
@@ -47,8 +52,9 @@ pub(crate) struct Session {
     /// Distinguishes it from earlier connections of the same replica.
     pub(super) number: u64,
     pub(super) source: u64,
-    /// The last entry that the source has sent, and the last status of the group.
+    /// The last entry that the source has sent.
     pub(super) sent: u64,
+    /// The last status of the raft group that the source has sent.
     pub(super) group: GroupStatus,
     /// When the last message arrives.
     pub(super) arrives_at: u64,
@@ -74,6 +80,7 @@ pub(crate) struct Simulation<'a> {
     pub(super) sessions: BTreeMap<u64, Session>,
     pub(super) sessions_started: u64,
     events: Events,
+    /// The number of the last command.
     numbers: u64,
     pub(super) history: History,
     pub(super) folder: &'a Path,
@@ -165,6 +172,7 @@ impl<'a> Simulation<'a> {
         }
     }
 
+    /// Adds a value to `digest`.
     fn mix(&mut self, value: u64) {
         self.digest = (self.digest ^ value).wrapping_mul(0x0000_0100_0000_01b3).rotate_left(17);
     }
@@ -219,15 +227,18 @@ impl<'a> Simulation<'a> {
             self.wake_at(id, until);
             return Ok(());
         }
+
         let tick = now >= member.tick_due;
         if tick {
             member.tick_due = now + member.tick_length;
         }
+
         let inputs = std::mem::take(&mut member.inbox);
         let (syncs, was_exporting) = (process.disk.syncs(), process.is_exporting());
         let result = process.run_once(inputs, tick);
         let member = self.members.get_mut(&id).expect("a member");
         member.busy_until = now + (process.disk.syncs() - syncs) * member.sync_time;
+
         let export = (process.is_exporting() && !was_exporting).then_some(member.starts);
         if let Some(starts) = export {
             let delay = self.rng.between(1, 500);
@@ -258,16 +269,19 @@ impl<'a> Simulation<'a> {
             }
             self.send(id, sent);
         }
+
         for (request_id, answer) in process.take_answers() {
             self.deliver_answer(request_id, id, &answer)?;
         }
         if process.disk.is_off() {
             return self.end_process(id, process);
         }
+
         result.map_err(|error| format!("member {id} stopped: {error}"))?;
         self.checker.check_process(&mut process)?;
         let status = process.status();
         self.mix(id ^ status.term << 8 ^ status.commit << 24 ^ status.last << 40 ^ self.now << 16);
+
         let member = self.members.get_mut(&id).expect("a member");
         member.process = Some(process);
         let next = member.tick_due.max(member.busy_until).max(self.now + 1);
@@ -303,6 +317,7 @@ impl<'a> Simulation<'a> {
         {
             arrivals.extend(arrivals.first().copied());
         }
+
         self.trace(|| format!("{from}>{to} {} {arrivals:?}", describe(&payload)));
         if matches!(payload, Payload::Snapshot { .. }) {
             let ok = !arrivals.is_empty();
@@ -310,6 +325,7 @@ impl<'a> Simulation<'a> {
         } else if arrivals.is_empty() && self.rng.percent(30) {
             self.arrive_later(from, 1, Input::Unreachable { member: to });
         }
+
         for delay in arrivals {
             self.arrive_later(to, delay, Input::Step { from, payload: payload.clone() });
         }
@@ -341,6 +357,7 @@ impl<'a> Simulation<'a> {
     }
 }
 
+/// Describes a message for the trace.
 pub(super) fn describe(payload: &Payload) -> String {
     let (Payload::Message(message) | Payload::Snapshot { message, .. }) = payload else {
         return format!("{payload:?}");

@@ -38,6 +38,7 @@ pub enum RestoreError {
 pub async fn restore(nft: &Path, directory: &Path, table: &str) -> Result<Restored, RestoreError> {
     let scripts = script_files::read(directory)?;
     let Some(best) = scripts.first() else { return Ok(Restored::NothingSaved) };
+
     let mut kernel = Kernel::open(nft, table);
     let found = match kernel.text().await? {
         None => Restored::MissingTable,
@@ -49,6 +50,7 @@ pub async fn restore(nft: &Path, directory: &Path, table: &str) -> Result<Restor
         }
         Some(_) => Restored::EmptyTable,
     };
+
     let mut last_error = RestoreError::from(ScriptFileError::Damaged { directory: directory.to_owned() });
     for script in scripts {
         script.log_problem();
@@ -67,7 +69,7 @@ pub async fn restore(nft: &Path, directory: &Path, table: &str) -> Result<Restor
     Err(last_error)
 }
 
-/// Whether the table in the kernel or the last enforced ruleset closes anything. One that cannot be read may do so.
+/// Whether the table in the kernel or the last enforced ruleset can deny traffic. Also true if one of them cannot be read.
 pub async fn closes_anything(nft: &Path, directory: &Path, table: &str) -> bool {
     let Ok(listing) = Kernel::open(nft, table).text().await else { return true };
     if listing.is_some_and(|listing| filtered_endpoints::closes_anything(&listing)) {

@@ -1,7 +1,7 @@
-//! The limits of commands.
+//! The size limits of commands, and the checks that enforce them.
 //!
-//! [`Command::check`] is part of apply. Its result for a command of an earlier version must never change, or a replayed log would
-//! give another state. [`Command::check_new`] runs only before a proposal, so it can be stricter.
+//! [`Command::check`] runs whenever a log entry is applied. Its result for a command of an earlier version must never change, or a replayed
+//! log would give another state. [`Command::check_new`] runs only before a proposal, so it can be stricter.
 
 use std::collections::BTreeSet;
 
@@ -42,7 +42,7 @@ pub const BULK_BYTES_MAX: usize = 16 * 1_024 * 1_024;
 /// Maximum size of all keys and values in the write that a [`Command::Activate`] applies, before compression.
 pub const UPLOAD_BYTES_MAX: usize = 64 * 1_024 * 1_024;
 
-/// Maximum size of that write with its structure, before and after compression.
+/// Maximum size of the encoded write of a [`Command::Activate`], both before and after compression.
 pub(crate) const UPLOAD_ENCODED_BYTES_MAX: usize = UPLOAD_BYTES_MAX + 8 * 1_024 * 1_024;
 
 /// Maximum number of parts in a [`Command::Activate`].
@@ -198,6 +198,7 @@ fn check_operations(
             "{prefixes} compares of a whole prefix; a transaction has at most {prefixes_max}"
         ));
     }
+
     let keys = compare.iter().map(Compare::key).chain(branches.iter().flatten().map(|op| op.key));
     for length in keys.map(|key| key.as_bytes().len()) {
         if length == 0 || length > KEY_BYTES_MAX {
@@ -205,6 +206,7 @@ fn check_operations(
         }
     }
     branches.iter().try_for_each(|ops| check_written_once(ops))?;
+
     let compared = compare.iter().map(|compare| match compare {
         Compare::Value { key, equals } => key.as_bytes().len() + equals.len(),
         other => other.key().as_bytes().len(),

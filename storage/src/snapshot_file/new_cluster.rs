@@ -79,14 +79,17 @@ fn select(history: &CheckedHistory, without: &[Key]) -> (BTreeSet<Location>, Fin
     (kept, records)
 }
 
+/// The state with which the new cluster begins, after the jump of the revision.
 fn first_state(old: &State, to: &NewCluster, records: Fingerprint) -> Result<State, SnapshotError> {
     let highest = old.revision.max(to.above);
     let revision = highest.0.checked_add(to.revision_jump).filter(|revision| *revision < u64::MAX);
     let revision = Revision(revision.ok_or(SnapshotError::Revision(highest, to.revision_jump))?);
     let applied = to.applied.to_be_bytes();
+
     // The label distinguishes this hash from that of a normal revision.
     let parts = [b"new cluster".as_slice(), &to.cluster.0, &applied];
     let history_hash = old.history_hash.next(revision, parts.into_iter());
+
     // No revision is retained, because the new revision has no events.
     Ok(State {
         applied: to.applied,
@@ -98,7 +101,7 @@ fn first_state(old: &State, to: &NewCluster, records: Fingerprint) -> Result<Sta
     })
 }
 
-/// Copies the entries of the records, and the heads of their revisions.
+/// Copies the entries in `kept`, and the head (the author) of each of their revisions. Returns the size of the new file.
 fn copy(
     file: &Path,
     out: &mut dyn Write,
@@ -121,7 +124,8 @@ fn copy(
 struct Copy<'a> {
     out: FrameWriter<'a>,
     kept: &'a BTreeSet<Location>,
-    /// A head whose first entry is left out. It is written with the next entry of its revision, if there is one.
+    /// The head of a revision is stored with its first entry. If that entry is left out, the head waits here, and is written before the
+    /// next kept entry of the revision, if there is one.
     left_out: Option<(Revision, FirstEntry)>,
 }
 

@@ -1,4 +1,4 @@
-//! Builds a new database from a snapshot.
+//! Builds a new database from a snapshot: to repair a damaged store, or to replace the state in a restore.
 
 use std::{fs, fs::File, io::Read, path::Path, sync::Arc};
 
@@ -37,6 +37,7 @@ pub(crate) fn build<R: Read>(
     if head.state.applied < applied {
         return Err(SnapshotError::Older { found: head.state.applied, applied });
     }
+
     let path = directory.next_database()?;
     let built = build_in(&path, directory.lock(), frames, &head, options, format);
     if built.is_err() {
@@ -44,6 +45,7 @@ pub(crate) fn build<R: Read>(
         let _ = fs::remove_dir_all(&path);
     }
     let built = built?;
+
     // Sync the name of the database first, or CURRENT could name a missing one after a power failure.
     sync_directory(directory.path())?;
     directory.make_current(&path)?;
