@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use appliance_protocol::request::Request;
+
 use super::file::Entry;
 use crate::client::{Client, ClientOptions};
 use crate::config::Connection;
