@@ -1,6 +1,7 @@
 //! Opens HTTP/1.1 connections to the API of a node, for `appliance ctl` and for other nodes.
 //!
-//! The caller chooses the server and the trusted authorities, retries, and adds its own advice to the errors that [`wording`] describes.
+//! The caller chooses the server and the trusted certificate authorities, and decides about retries. [`wording`] turns errors into text, to
+//! which the caller adds its own advice.
 
 pub mod wording;
 
@@ -58,7 +59,7 @@ pub async fn handshake(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
 ) -> hyper::Result<Sender> {
     let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    // The waiting request also receives the error of the connection.
+    // The result of this task can be ignored, because a pending request receives the error of the connection too.
     tokio::spawn(connection);
     Ok(sender)
 }

@@ -1,4 +1,5 @@
-//! Says in words what an error of TLS or HTTP means. Each text is about the server, which it calls "it".
+//! Turns TLS and HTTP errors into messages for an operator. The caller names the server, and each text then refers to that server as "it":
+//! "it does not respond with TLS; check the port".
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! The API paths of objects and collections.
+//! Builds the API paths of objects and collections, such as `/apis/projectcalico.org/v3/hostendpoints/eth0`.
 
 use appliance_protocol::path::encode_segment;
 pub(crate) use appliance_protocol::path::with_query;

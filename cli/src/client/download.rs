@@ -22,7 +22,7 @@ const HASH_BYTES: usize = 32;
 /// A complete download.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Downloaded {
-    /// As the node reported it.
+    /// The revision of the snapshot, as the node reported it in a header.
     pub(crate) revision: String,
     pub(crate) bytes: u64,
 }
@@ -39,6 +39,7 @@ impl Client {
     }
 }
 
+/// Copies the body to `out` and verifies its hash. Returns the number of bytes.
 async fn copy(mut body: Incoming, out: &mut dyn Write, activity: &Activity) -> Result<u64, ClientError> {
     let mut hash = HashCheck::default();
     while let Some(data) = next_data(&mut body, IDLE_TIMEOUT).await? {

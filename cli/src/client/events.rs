@@ -1,4 +1,4 @@
-//! The events of a watch: one JSON document per line.
+//! Reads the event stream of a Kubernetes watch, which has one JSON document per line. `get -w` and `--wait` use it.
 
 use std::time::Duration;
 

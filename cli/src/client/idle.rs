@@ -1,4 +1,4 @@
-//! The connection that the client keeps between two requests.
+//! The keep-alive connection that the client holds between two requests.
 //!
 //! A prompt or an editor can delay the next request for a long time. The outcome of a write to a lost connection would be unknown, so a
 //! connection is used again only if it is recent and still open.
@@ -8,7 +8,8 @@ use std::time::Duration;
 use appliance_client::Sender;
 use tokio::time::Instant;
 
-/// The node closes a connection after 75 idle seconds, and a NAT router can forget one without telling either side.
+/// A connection that was idle for longer is not reused. The node closes a connection after 75 idle seconds, and a NAT router can forget one
+/// without telling either side.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 
 pub(super) struct IdleConnection {

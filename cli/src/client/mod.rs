@@ -1,8 +1,8 @@
 //! The HTTP client for the API of a cluster: over the Unix socket of a node, or over TLS to one of several servers.
 //!
-//! `requests` has the requests with a body, and `route` the permit of the gate that some of them need. `api_path` builds the paths,
-//! `transport` opens connections, `retry` decides whether a request is sent again, and `response`
-//! reads the result. `events` and `download` read the two long responses: watches and snapshots.
+//! `requests` sends the requests that have a body. Some of them need a permit, which `route` defines. `api_path` builds the paths,
+//! `transport` opens connections, `retry` decides whether a request is sent again, and `response` and `warnings` read the result. `events`
+//! and `download` read the two streamed responses: watches and snapshots.
 //!
 //! Every write has a request id, and the members answer a second request with the same id without a second effect. So
 //! a write with an unknown outcome can be sent to another server. Requests to `/cluster/…` are the exception: they
@@ -60,20 +60,23 @@ use transport::Transport;
 pub(crate) struct Client {
     transport: Transport,
     options: ClientOptions,
+    /// The value of the session header: the operator's `SSH_CONNECTION`, or `AT_CONSOLE`, or both.
     session: Option<String>,
-    /// The value of [`SSH_PORTS_HEADER`].
+    /// The ports of the host's SSH server, for [`SSH_PORTS_HEADER`].
     ssh_ports: Option<String>,
+    /// The SSH ports whose connections count as the operator's, if `ctl` cannot identify the operator's own connection.
     login_ports: Option<String>,
-    /// The value of [`TUN_PORTS_HEADER`].
+    /// The ports of the tunnels that carry the operator's SSH session, for [`TUN_PORTS_HEADER`].
     tun_ports: Option<String>,
     /// Time limit for the head of a response.
     response_timeout: Duration,
     warnings: Warnings,
     outcome: Outcome,
     progress: Progress,
-    /// The number of the server that is asked next.
+    /// The index of the server that is asked next.
     server: AtomicUsize,
     idle: Mutex<Option<IdleConnection>>,
+    /// The name of the first node that has responded.
     node: OnceLock<String>,
     /// The version of that node.
     version: OnceLock<String>,
@@ -85,11 +88,13 @@ pub(crate) struct Client {
 /// What the requests of a command have in common.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClientOptions {
+    /// Why the change is made (`--reason`). It is sent with every write.
     pub(crate) reason: Option<String>,
+    /// Why the stored PolicyTests must not stop the change (`--skip-tests`).
     pub(crate) skip_tests: Option<String>,
-    /// The command changes something, so advice about reading does not help.
+    /// Whether the command writes. The error about a missing quorum then gives advice about writing instead of reading.
     pub(crate) changes: bool,
-    /// A node of another version causes a warning.
+    /// Whether to warn if the node has another version than `ctl`.
     pub(crate) checks_version: bool,
 }
 
@@ -160,12 +165,12 @@ impl Client {
         Ok(EventStream::new(response.into_body(), sender))
     }
 
-    /// What is shown while the command takes long.
+    /// The progress indicator for slow requests.
     pub(crate) fn progress(&self) -> &Progress {
         &self.progress
     }
 
-    /// Where a write notes its effect.
+    /// The record of what the command has changed, to which each write adds its effect.
     pub(crate) fn outcome(&self) -> &Outcome {
         &self.outcome
     }
@@ -180,7 +185,7 @@ impl Client {
         matches!(self.transport, Transport::Socket(_))
     }
 
-    /// That socket.
+    /// The path of the node's Unix socket. `None` for a connection over TLS.
     pub(crate) fn socket(&self) -> Option<&Path> {
         if let Transport::Socket(path) = &self.transport { Some(path) } else { None }
     }
@@ -227,7 +232,7 @@ impl Client {
         self.session.is_some() || self.login_ports.is_some()
     }
 
-    /// Whether the node learns how the operator logs in.
+    /// Whether the node is told the operator's SSH session or the host's SSH ports. Without them, it has no login to check for a lock-out.
     pub(crate) fn knows_ssh(&self) -> bool {
         self.has_session() || self.ssh_ports.is_some()
     }
@@ -256,7 +261,7 @@ impl Client {
         self.has_silent_hosts.get().map(|known| known.load(Ordering::Relaxed))
     }
 
-    /// Whether the responses so far show a node of version 0.5.0 or older.
+    /// Whether the node seems to have version 0.5.0 or older, because no response so far had the silent-hosts header.
     pub(crate) fn has_older_node(&self) -> bool {
         self.has_silent_hosts().is_none()
     }
@@ -296,6 +301,7 @@ impl Client {
                 }
                 Err(error) => return Err(error),
             };
+
             let is_unavailable = response.status() == StatusCode::SERVICE_UNAVAILABLE;
             let (_, result) = read_response(response).await?;
             last_error =
@@ -308,6 +314,7 @@ impl Client {
         Err(last_error)
     }
 
+    /// Sends a request until `retry` accepts the result. Returns the body of the response.
     async fn attempt(
         &self,
         method: Method,
@@ -329,6 +336,7 @@ impl Client {
             if matches!(attempt, Attempt::OutcomeUnknown(_)) {
                 self.has_lost_response.store(true, Ordering::Relaxed);
             }
+
             match retry.next(attempt, started.elapsed()) {
                 Decision::Done(result) => return result.map_err(|error| self.explain(error)),
                 Decision::NextServer(pause) => {
@@ -398,6 +406,7 @@ impl Client {
         Err(best_error.unwrap_or_else(|| ClientError::Credentials("no server address was given".to_string())))
     }
 
+    /// Builds the HTTP request. Only a request with an id, which is any but a GET, carries the reason and the facts about SSH.
     fn build(&self, outgoing: &OutgoingRequest<'_>) -> Result<Request<Body>, ClientError> {
         let mut builder = Request::builder()
             .method(&outgoing.method)
@@ -408,6 +417,7 @@ impl Client {
         if let Some(token) = self.transport.token() {
             builder = builder.header(header::AUTHORIZATION, format!("Bearer {token}"));
         }
+
         if let Some(id) = &outgoing.id {
             builder = builder.header(REQUEST_HEADER, id);
             if let Some(reason) = &self.options.reason {
@@ -429,6 +439,7 @@ impl Client {
                 builder = builder.header(SESSION_HEADER, session.as_bytes());
             }
         }
+
         if outgoing.body.is_some() {
             let is_patch = outgoing.method == Method::PATCH;
             let content_type = if is_patch { "application/merge-patch+json" } else { "application/json" };
@@ -478,7 +489,8 @@ impl Client {
         }
     }
 
-    /// Keeps what the check for a tick needs of a response.
+    /// Saves the headers that `enforcement::tick` needs to decide whether the hosts enforce a change: whether a host is down, and in which
+    /// revisions a deletion can have happened.
     fn note_for_tick(&self, headers: &HeaderMap) {
         if let Some(value) = headers.get(SILENT_HOSTS_HEADER) {
             self.has_silent_hosts.get_or_init(AtomicBool::default).store(value == "true", Ordering::Relaxed);

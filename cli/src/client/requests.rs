@@ -1,4 +1,4 @@
-//! The requests with a body: those that `appliance_protocol` declares, and the writes of single objects.
+//! The methods of `Client` that send a body: the typed requests of `appliance_protocol`, and the writes of single objects.
 //!
 //! A request that can change the rules of a host needs a [`Permit`]. The generic methods only encode and decode, so that the code that
 //! sends a request is compiled once.
@@ -26,7 +26,7 @@ pub(crate) enum Repeat {
 }
 
 impl Client {
-    /// Asks the node a query.
+    /// Sends a query, which changes nothing.
     pub(crate) async fn query<R: Request<Class = Query>>(
         &self,
         request: &R,
@@ -34,7 +34,7 @@ impl Client {
         R::decode(&self.send(request.encode(), Repeat::Allowed).await?).map_err(invalid)
     }
 
-    /// Changes the cluster in a way that leaves the rules alone.
+    /// Sends an administrative request that cannot change the rules of a host, such as the creation of a join token.
     pub(crate) async fn administer<R: Request<Class = Administration>>(
         &self,
         request: &R,
@@ -93,7 +93,8 @@ impl Client {
         parse(&self.send(request.encode(), repeat).await?)
     }
 
-    /// Marks the request as a dry run if the permit allows no more. The admin API has that mark in the body.
+    /// Sends a write, as a dry run if the permit allows only that. The mark is a query parameter below `/apis/`, and a field of the body in
+    /// the admin API.
     async fn send_write(&self, permit: &dyn Permit, mut request: Encoded) -> Result<Bytes, ClientError> {
         if !is_administration(&request.path) {
             request.path = marked(&request.path, permit);
@@ -109,7 +110,8 @@ impl Client {
         self.change_cluster(request).await
     }
 
-    /// The writes below `/cluster/` have no request id, no difference and no revision.
+    /// Sends a write to the admin API below `/cluster/`. These writes have no request id, so they are not repeated after an unknown
+    /// outcome. Their responses have no difference and no revision, so each counts as a change.
     async fn change_cluster(&self, request: Encoded) -> Result<Bytes, ClientError> {
         let response = self.send(request, Repeat::Never).await?;
 
@@ -140,7 +142,7 @@ fn is_administration(path: &str) -> bool {
     !path.starts_with("/apis/")
 }
 
-/// The path, with the parameter for a dry run if the permit allows no more.
+/// Appends `dryRun=All` to the path if the permit allows only a dry run.
 fn marked(path: &str, permit: &dyn Permit) -> String {
     match (permit.is_dry_run(), path.contains('?')) {
         (false, _) => path.to_owned(),

@@ -34,7 +34,8 @@ pub(super) async fn read_response_in_time(response: Response<Incoming>, method: 
     }
 }
 
-/// Reads the body of a response. A failure gives the error and the pause that the node asks for.
+/// Reads the body of a response. Returns the pause that the node asks for in `Retry-After`, and the body or the node's error. The outer
+/// error means that the body could not be read.
 pub(super) async fn read_response(
     response: Response<Incoming>,
 ) -> Result<(Option<Duration>, Result<Bytes, ClientError>), ClientError> {

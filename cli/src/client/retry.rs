@@ -14,9 +14,9 @@ use crate::error::ClientError;
 const ATTEMPTS_MAX: usize = 5;
 /// An unavailable node that answers after this time has itself waited for an election, so it is not asked again.
 const LATE_ANSWER: Duration = Duration::from_secs(2);
-/// All servers were asked, and none has become available in this time. An election takes less.
+/// Time limit for retries while no server is available, provided that each was asked once. An election takes less time.
 const WAIT_MAX: Duration = Duration::from_secs(3);
-/// How long a write waits for its PolicyTests.
+/// How long a write is retried while the node still runs the stored PolicyTests for it.
 const TESTS_WAIT_MAX: Duration = Duration::from_secs(120);
 /// Upper limit for the pause that a node asks for.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(5);
@@ -119,6 +119,7 @@ impl Retry {
         {
             return Decision::SameServer(*pause);
         }
+
         self.attempts += 1;
         // Every server was asked, and an election would have ended in this time.
         let no_leader = (duration > LATE_ANSWER || self.waited > WAIT_MAX)
@@ -126,6 +127,7 @@ impl Retry {
             && self.unknown_outcome.is_none();
         let more = self.attempts < self.attempts_max;
         let all_servers_asked = self.attempts.is_multiple_of(self.servers);
+
         match attempt {
             Attempt::Unavailable(_, error) if no_leader => Decision::Done(Err(error)),
             Attempt::Unavailable(pause, _) if more && self.servers == 1 => Decision::SameServer(pause),

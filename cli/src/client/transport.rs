@@ -1,4 +1,4 @@
-//! Opens connections: to the Unix socket of the local node, or over TLS. Certificates are always verified.
+//! Opens the connections of `Client`: to the Unix socket of the local node, or over TLS. Certificates are always verified.
 
 use std::error::Error;
 use std::io;

@@ -1,11 +1,11 @@
-//! The `Warning` headers of a response (RFC 7234, section 5.5), as Kubernetes uses them.
+//! Reads the `Warning` headers of a response (RFC 7234, section 5.5), which a node uses as Kubernetes does.
 
 use appliance_protocol::header::{STATE_WARNINGS_HEADER, VERSION_HEADER, WARNING_PARTS_HEADER};
 use appliance_resources::Message;
 use http::HeaderMap;
 use http::header::WARNING;
 
-/// The warnings of a response. An older node sends only their texts.
+/// The warnings of a response. A second header has each warning as a structured `Message`; an older node sends only the texts.
 pub(super) fn of(headers: &HeaderMap) -> impl Iterator<Item = Message> {
     let sent =
         headers.get(WARNING_PARTS_HEADER).and_then(|value| serde_json::from_slice(value.as_bytes()).ok());
@@ -21,7 +21,8 @@ fn texts(headers: &HeaderMap) -> impl Iterator<Item = String> + '_ {
     texts.filter_map(|value| text(&String::from_utf8_lossy(value.as_bytes())))
 }
 
-/// The warnings whose cause a later write can remove. An older node marks none.
+/// The warnings about the stored state, whose cause a later write can remove. A header lists their positions, which an older node does not
+/// send.
 pub(super) fn of_state(headers: &HeaderMap) -> impl Iterator<Item = String> + '_ {
     let positions =
         headers.get(STATE_WARNINGS_HEADER).and_then(|value| value.to_str().ok()).unwrap_or_default();
@@ -39,6 +40,7 @@ pub(super) fn version_mismatch(headers: &HeaderMap) -> Option<String> {
     })
 }
 
+/// Extracts and unescapes the quoted text of one header.
 fn text(value: &str) -> Option<String> {
     let quoted = value.splitn(3, ' ').nth(2)?.trim().strip_prefix('"')?;
     let (mut text, mut characters) = (String::new(), quoted.chars());

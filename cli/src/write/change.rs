@@ -1,4 +1,4 @@
-//! The change of one object, as a transaction, a trial and the questions about them contain it.
+//! `Change`: the creation, update or deletion of one object. Transactions, trials and the queries about their impact take lists of changes.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,8 @@ use crate::error::origin::Origin;
 use crate::manifest::Manifest;
 use crate::object;
 
-/// A longer list is sent only once. With it, an older node may close the connection before it says that it lacks the path.
+/// A list with more addresses counts as long, and is sent only once. An older node that lacks the path of such a request may close the
+/// connection before it can say so.
 pub(crate) const SHORT_LIST_MAX: usize = 10_000;
 
 /// The metadata that only a node writes, apart from the version.
@@ -33,7 +34,7 @@ pub(crate) struct Change {
     pub(crate) operation: &'static str,
     pub(crate) target: ResourceKey,
     pub(crate) object: Value,
-    /// Where the object is written, if it comes from a file.
+    /// The position of the object in its manifest file, if it comes from one.
     pub(crate) origin: Option<Origin>,
 }
 
@@ -79,6 +80,7 @@ impl Change {
         matches!(self.operation, "apply" | "replace")
     }
 
+    /// Whether objects of this kind can change the verdict for a packet.
     pub(crate) fn is_about_packets(&self) -> bool {
         KINDS.contains(&self.target.kind)
     }
@@ -114,7 +116,7 @@ pub(crate) fn has_long_list(rule: &RuleSpec) -> bool {
     rule.addresses.as_ref().is_some_and(|list| list.len() > SHORT_LIST_MAX)
 }
 
-/// Asks what these changes would do.
+/// Builds the query that asks what these changes would do.
 pub(crate) fn impact_request(changes: Vec<Change>) -> ImpactRequest {
     let mut request = ImpactRequest::default();
     for change in changes {

@@ -1,7 +1,7 @@
-//! Finds out with dry runs which objects of a command the node will write.
+//! Predicts with dry runs which objects of a command the node will write, and which it will refuse.
 //!
-//! A command in YAML continues after a refused object. That object can be the one that keeps SSH open, so the check for a lock-out
-//! must not count on it.
+//! A command such as `apply -f` continues after a refused object. That object can be the one that keeps SSH open, so the check for a
+//! lock-out must not count on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,7 +40,8 @@ impl Forecast {
         self.positions(changes).into_iter().map(|position| changes[position].clone()).collect()
     }
 
-    /// Of several updates of one object, only the last one stays. The node refuses a repeated creation or deletion.
+    /// The positions of the changes that are expected to be stored. Of several updates of one object, only the last one counts. A repeated
+    /// creation or deletion is left for the node to refuse.
     fn positions(&self, changes: &[Change]) -> Vec<usize> {
         let mut updated = BTreeSet::new();
         let mut positions = Vec::new();

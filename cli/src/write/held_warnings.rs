@@ -1,7 +1,7 @@
 //! Holds back the warnings about the objects of a command until all of them are written.
 //!
-//! A node judges each object when it writes it. A later object can remove the reason for a warning, for example the endpoint that
-//! follows its policy. So at the end, the node judges all objects again, in a dry run.
+//! A node checks each object when it writes it, and a later object can make a warning obsolete: a policy selects nothing until its endpoint
+//! follows. So at the end, the node checks all objects again in a dry run.
 
 use appliance_resources::Message;
 
@@ -17,7 +17,9 @@ use crate::write::writer::{WriteError, Written};
 
 pub(crate) struct HeldWarnings {
     console: Warnings,
+    /// The warnings that are held back.
     texts: Vec<Message>,
+    /// The objects that the node has accepted, for the final dry run.
     accepted: Vec<Change>,
 }
 
@@ -36,14 +38,15 @@ impl HeldWarnings {
         }
     }
 
-    /// Passes on what is still true. If the node cannot say it, these are all warnings.
+    /// Hands the warnings that still apply back to the console. If the dry run fails, all warnings are passed on.
     pub(crate) async fn release(mut self, client: &Client) {
         if self.texts.is_empty() {
             return;
         }
         let is_judged_again =
             self.accepted.len() > 1 && transaction::commit(client, &self.accepted, &DryRunOnly).await.is_ok();
-        // The dry run changes nothing, so it does not repeat the warnings about a change, such as a broken test.
+        // The dry run has repeated the warnings about the stored state that still apply, so drop the held ones. Keep those about the change
+        // itself, such as a broken test, which a dry run without an effect does not repeat.
         if is_judged_again {
             self.texts.retain(|text| !self.console.is_of_state(&text.to_string()));
         }

@@ -1,6 +1,7 @@
-//! Asks the node what a change would do, and prints that: the plan on a terminal, and with `--impact` the released text in a pipe.
+//! Asks the node what a change would do, and prints the answer. A terminal gets the *plan*, a table of the access that the change opens and
+//! closes. A pipe gets a text only with `--impact`, in the stable form of earlier releases.
 //!
-//! A script does not pay for a plan, unless it prints one with `--impact`.
+//! Without `--impact`, this file sends no query for a script.
 
 use appliance_analysis::access::Way;
 use appliance_analysis::policy_tests::CaseReport;
@@ -24,7 +25,7 @@ use crate::views::plan::PlanView;
 pub(crate) struct PlanRequest {
     /// The change, without flags.
     impact: ImpactRequest,
-    /// Advice to keep something open helps only if the command does not name what it closes.
+    /// Whether to ask for advice on keeping ports open. That helps only if the command does not name what it closes, as with `protect`.
     pub(crate) wants_advice: bool,
     pub(crate) is_wide: bool,
     /// Whether an impact that is not completely known is an error.
@@ -53,8 +54,8 @@ impl PlanRequest {
         PlanRequest { impact, wants_advice: true, is_wide: false, is_strict: false }
     }
 
-    /// The caller must show the result, because the console leaves out the warnings that repeat it. There is none in a pipe, or from
-    /// an older node. A failure does not stop the command, but gives a warning.
+    /// Fetches the plan for a terminal. Returns `None` in a pipe, from an older node, and after a failure, which only gives a warning. The
+    /// caller must show the plan, because the console leaves out the warnings that repeat it.
     pub(crate) async fn for_terminal(&self, env: &mut Environment, client: &Client) -> Option<Planned> {
         env.console.screen()?;
 
@@ -67,12 +68,12 @@ impl PlanRequest {
         Some(planned)
     }
 
-    /// `None` for an older node.
+    /// Fetches the plan. `None` for an older node.
     pub(crate) async fn fetch(&self, client: &Client) -> Result<Option<Planned>, ClientError> {
         self.read(client, &self.ask(client, WantedPlan::Only).await?)
     }
 
-    /// `--impact`.
+    /// Prints the result for `--impact`: the plan on a terminal, and the text for scripts otherwise.
     pub(crate) async fn print_impact(
         &self,
         env: &mut Environment,
@@ -118,7 +119,7 @@ impl PlanRequest {
             || self.impact.delete.iter().any(|deleted| deleted.kind == nat)
     }
 
-    /// The response stays JSON, because its type depends on the version of the node.
+    /// Sends the query. The response stays JSON, because its type depends on the version of the node.
     async fn ask(&self, client: &Client, plan: WantedPlan) -> Result<Value, ClientError> {
         let _activity = client.progress().begin("asking the hosts whom the change affects");
         let flags = ImpactFlags {
@@ -130,7 +131,7 @@ impl PlanRequest {
         client.query(&ImpactRequest { flags, ..self.impact.clone() }.with_json_response()).await
     }
 
-    /// An older node ignores the parameter, and sends its usual status.
+    /// Extracts the plan from a response. `None` for an older node, which ignores the parameter and sends its usual status.
     fn read(&self, client: &Client, status: &Value) -> Result<Option<Planned>, ClientError> {
         if status.get("plan").is_none() {
             return Ok(None);
@@ -179,7 +180,7 @@ fn print_released(env: &mut Environment, client: &Client, mut impact: ImpactStat
     client.outcome().record().impact = Some(impact);
 }
 
-/// Names the unknown programs of this host, because this process may look into more processes than the node.
+/// Fills in the program names that the node could not find on this host. `ctl` may have the right to inspect more processes than the node.
 pub(super) fn add_programs(client: &Client, plan: &mut Plan) {
     let own = [client.node().unwrap_or_default()];
     let mut groups = plan.change.groups.iter_mut();

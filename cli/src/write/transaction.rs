@@ -25,7 +25,7 @@ pub(crate) async fn commit(
     commit_or(client, changes, permit, |why| Message::from("nothing was changed, because ").then(why)).await
 }
 
-/// The same with another message about refused changes. `describe` gets the reason: `2 of 5 resources were refused: …`.
+/// Like `commit`, with another message about refused changes. `describe` gets the reason: `2 of 5 resources were refused: …`.
 pub(crate) async fn commit_or(
     client: &Client,
     changes: &[Change],
@@ -115,7 +115,7 @@ fn split_path(path: &str) -> Option<(usize, &str)> {
     Some((index.parse().ok()?, rest.strip_prefix('.').unwrap_or(rest)))
 }
 
-/// A fault without a path concerns the whole object.
+/// Combines the faults of one object into its refusal. A fault without a path concerns the whole object.
 fn cause(faults: Vec<InvalidField>) -> Refusal {
     let cause = faults.first().map(|fault| fault.cause).unwrap_or_default();
     match faults.as_slice() {

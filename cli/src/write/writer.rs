@@ -165,6 +165,7 @@ impl<'a> Writer<'a> {
             if required.is_some_and(|required| required != version) {
                 return Err(WriteError::Refused(Refusal::conflict(target, "")));
             }
+
             let mut object = change(&before).map_err(|cause| WriteError::Refused(cause.into()))?;
             // A patch can contain the version that it was made for. It must not be overwritten.
             let own_version = object::version(&object);
@@ -172,6 +173,7 @@ impl<'a> Writer<'a> {
             if !has_own_version {
                 object::set_version(&mut object, &version);
             }
+
             match self.client.replace(self.permit, target, &object).await {
                 Ok(after) => return Ok(self.updated(&before, &after).noted(self.client, target)),
                 Err(error) if error.is_conflict() && required.is_none() && !has_own_version => {

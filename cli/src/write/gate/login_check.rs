@@ -1,7 +1,8 @@
-//! Asks the node before a write whether it cuts off the operator, because a warning in its response could come too late.
+//! The lock-out check: asks the node before a write whether the change would close the operator's SSH access. A warning in the response to
+//! the write could come too late.
 //!
-//! A write in YAML gets the other warnings about its effect in the same way. If the check fails or takes too long, the risk is
-//! unknown, and a warning says so.
+//! Each `of_…` function checks one kind of write, prints the warnings and returns the risk. A write in YAML also gets the other warnings
+//! about its effect here. If the check fails or takes too long, the risk is unknown, and a warning says so.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -23,10 +24,10 @@ use crate::object;
 use crate::write::change::{self, Change, SHORT_LIST_MAX, has_long_list, impact_request};
 use crate::write::forecast::Forecast;
 
-/// With more networks in its sets, a change can be too large for a request.
+/// If the sets of a change have more networks than this, the request could be too large, so they are shortened for the check.
 const NETS_MAX: usize = 100_000;
 
-/// A check may use only this part of a trial, because the confirmation must still arrive.
+/// A check during a trial may take the duration of the trial divided by this, because the confirmation must still arrive.
 pub(crate) const PARTS_OF_TRIAL: u32 = 10;
 
 /// How long a write waits for one step of its check. The node ends its search after 10 s, and the remaining time is for the other
@@ -38,13 +39,14 @@ struct Finding {
     risk: Risk,
     warnings: Vec<CommandWarning>,
     closed_logins: Vec<Login>,
+    /// Whether the operator must be told how to take the change back.
     needs_way_back: bool,
 }
 
-/// The addresses that the check evaluates. A long list needs only its entries with these.
+/// The addresses whose logins the node checks. Only the entries that contain one of them matter in a long list.
 struct CheckedAddresses(BTreeSet<IpAddr>);
 
-/// Prints all warnings about a write in YAML that stores all of its objects or none.
+/// Checks a write in YAML that stores all of its objects or none, and prints all warnings about it.
 pub(super) async fn of_transaction(
     env: &mut Environment,
     client: &Client,
@@ -62,7 +64,7 @@ pub(super) async fn of_transaction(
     Ok(finding.print(env))
 }
 
-/// The same for a write that continues after a refused object. `known` has the objects that `ctl` refuses by itself. Also returns the
+/// Checks a write in YAML that continues after a refused object. `known` has the objects that `ctl` refuses by itself. Also returns the
 /// forecast on which the risk depends, if there is one.
 pub(super) async fn of_batch(
     env: &mut Environment,
@@ -92,7 +94,7 @@ pub(super) async fn of_batch(
     }
 }
 
-/// The same for updates that are repeated if another client has changed the object, so that their versions do not matter.
+/// Checks updates that are repeated if another client has changed the object, so that their versions do not matter.
 pub(super) async fn of_updates(
     env: &mut Environment,
     client: &Client,
@@ -107,7 +109,7 @@ pub(super) async fn of_updates(
     Ok(risk)
 }
 
-/// Prints only the warnings about the operator, because a command gets the others with its response.
+/// Checks a command such as `deny`. Prints only the warnings about a lock-out, because the response to the command has the others.
 pub(super) async fn of_command(
     env: &mut Environment,
     client: &Client,
@@ -132,7 +134,8 @@ pub(super) async fn of_command(
         return Ok(of_planned(env, client, change::of_status(&dry_run(&spec).await?)).await);
     }
 
-    // An error does not end such a command, because the node records only a failed download that is no dry run.
+    // With a list, a failed dry run does not end the command. The real write must still be sent, because the node records a failed download
+    // only then.
     let preview = async {
         CheckedAddresses::ask(client).await?.shorten_command(&mut spec);
         dry_run(&spec).await
@@ -159,12 +162,12 @@ async fn needs_no_check(client: &Client, spec: &CommandSpec) -> bool {
     *export || block.is_some() || unblock.is_some() || never_block.is_some()
 }
 
-/// The same for the objects that the planner has made of a command.
+/// Checks the objects that the planner has made of a command.
 pub(super) async fn of_planned(env: &mut Environment, client: &Client, changes: Vec<Change>) -> Risk {
     without_effects(client, changes).await.unwrap_or_else(Finding::failed).print(env)
 }
 
-/// The same for the confirmation of a trial.
+/// Checks whether confirming a trial would lock the operator out.
 pub(super) async fn of_trial(env: &mut Environment, client: &Client, trial: &TrialSpec) -> Risk {
     let change = ImpactRequest::of_confirmation(trial);
     let finding = within(trial.duration() / PARTS_OF_TRIAL, ask_for_risk(client, change)).await;
@@ -202,7 +205,7 @@ pub(super) fn why_failed(error: ClientError) -> Message {
     }
 }
 
-/// Fails only if the write would not reach a node either.
+/// Asks for the risk and for the warnings about other effects. Fails only if the write would not reach a node either.
 async fn with_effects(client: &Client, changes: &[Change]) -> Result<Finding, ClientError> {
     let changes = Vec::from_iter(changes.iter().filter(|change| change.is_about_packets()).cloned());
     let result = if changes.is_empty() || has_long_lists(&changes) {
@@ -221,6 +224,7 @@ async fn with_effects(client: &Client, changes: &[Change]) -> Result<Finding, Cl
     }
 }
 
+/// Asks only for the risk of a lock-out, with long lists shortened.
 async fn without_effects(client: &Client, mut changes: Vec<Change>) -> Result<Finding, ClientError> {
     changes.retain(Change::is_about_packets);
     if changes.is_empty() || !client.knows_ssh() {
@@ -243,7 +247,7 @@ fn has_long_lists(changes: &[Change]) -> bool {
     lists.map(Vec::len).sum::<usize>() > NETS_MAX
 }
 
-/// Discards the warnings of the dry runs, because the write gets its own.
+/// Asks which changes the node will refuse. Discards the warnings of these dry runs, because the write gets its own.
 async fn ask_forecast(
     env: &mut Environment,
     client: &Client,
@@ -281,7 +285,7 @@ impl Finding {
     const NONE: Finding =
         Finding { risk: Risk::None, warnings: Vec::new(), closed_logins: Vec::new(), needs_way_back: false };
 
-    /// An older node sends no risk, but warnings or logins.
+    /// Converts the node's response. An older node sends no risk, so the risk is then derived from its warnings or its closed logins.
     fn of(LoginCheck { closed_logins, mut warnings, risk, .. }: LoginCheck) -> Finding {
         if warnings.is_empty() {
             warnings.extend(warning_of(&closed_logins));

@@ -1,4 +1,5 @@
-//! The gate through which each change of rules passes. Only this module can make a [`Checked`].
+//! The *gate*: the check that keeps a change of rules from locking the operator out unnoticed. Each function that sends such a change needs
+//! a [`Checked`], which only this module can make.
 //!
 //! A command first lets the gate examine its change, which prints the warnings. [`Examined::pass`] then chooses between a direct write
 //! and a trial, as [`mode`] says. A change that cannot be tried, such as a join, needs the [`Consent`] of the operator instead.
@@ -80,7 +81,8 @@ pub(crate) async fn examine(
     Ok(Examined { risk, session: Session::of(env, client), forecast })
 }
 
-/// The same for a command such as `deny`. `dry_run` gives the objects of a command, unless the caller has that `preview` already.
+/// Asks whether a command such as `deny` locks the operator out. `dry_run` gives the objects of the command, unless the caller has that
+/// `preview` already.
 pub(crate) async fn examine_command(
     env: &mut Environment,
     client: &Client,
@@ -101,7 +103,8 @@ pub(crate) async fn kind_of_undo(env: &Environment, client: &Client, changes: Ve
     if is_harmless { WriteKind::HarmlessUndo } else { WriteKind::Restore }
 }
 
-/// The cause of a trial that does not depend on the examination, which must then wait for the objects of that trial.
+/// Returns the cause if the change is a trial whatever its risk. The caller can then postpone the examination until it has the objects of
+/// that trial.
 pub(crate) fn certain_trial(
     env: &Environment,
     client: &Client,
@@ -128,6 +131,7 @@ impl Permit for Checked {
 }
 
 impl Examined {
+    /// Decides how the change is made, and asks the operator if that is needed. A refusal is an error.
     pub(crate) fn pass(
         &self,
         env: &mut Environment,
@@ -172,7 +176,7 @@ impl Examined {
     }
 }
 
-/// What a change with this risk can do, as the predicate of a sentence.
+/// Describes a risk so that it completes "The change …", as in "can lock you out".
 pub(crate) fn danger(risk: &Risk) -> String {
     match other_hosts(risk) {
         Some(hosts) => format!("can lock you out of {hosts}"),

@@ -1,4 +1,5 @@
-//! Decides whether a write is made at once, becomes a trial, needs an answer, or is refused.
+//! The decision of the gate, as a pure function: whether a write is made at once, becomes a trial, needs the operator's consent, or is
+//! refused.
 //!
 //! The warning about a risk does not depend on this decision: the check that finds the risk prints it.
 
@@ -10,7 +11,7 @@ use appliance_resources::command::{CommandWarning, WarningReason};
 use crate::client::Client;
 use crate::environment::Environment;
 
-/// The commands, as far as they differ for this decision.
+/// The commands, as far as they differ for this decision. `narrows_ssh` is whether the change restricts the access to SSH.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WriteKind {
     /// A command such as `deny`, or a write in YAML.
@@ -39,8 +40,8 @@ pub(crate) struct Session {
     is_ssh_on_host: bool,
     /// A person reads the output and can answer a question.
     pub(crate) is_terminal: bool,
-    /// That person is in an SSH session. A script would not know that it must confirm its change, and an operator at the console
-    /// needs no SSH.
+    /// A person at a terminal runs the command in an SSH session. On the command line, only then does a risk start a trial: a script would
+    /// not know that it must confirm its change, and an operator at the console needs no SSH.
     pub(crate) is_ssh_terminal: bool,
 }
 
@@ -68,11 +69,11 @@ pub(crate) enum TrialCause {
     Requested,
     /// The trial belongs to this kind of command. Scripts get it too.
     Usual,
-    /// The user does not expect the trial, so the command announces it.
+    /// The change can lock the operator out. The user does not expect this trial, so the command announces it.
     Risk,
 }
 
-/// The first matching case decides.
+/// Chooses the mode of a write. The first matching case decides.
 pub(super) fn write_mode(risk: &Risk, kind: WriteKind, session: Session, choice: Choice) -> WriteMode {
     if choice.confirm {
         return WriteMode::Trial(TrialCause::Requested);

@@ -1,4 +1,5 @@
-//! The changes that no trial can take back, such as a join or the removal of a member.
+//! The gate for changes that cannot be a trial, such as a join or the removal of a member. A command examines its change with one of the
+//! `Untried::of_…` functions, and gets its permit from `Untried::pass`.
 //!
 //! A person sees the plan first, and is asked if the change can lock them out or takes access away. A script gets the same facts as
 //! warnings, and is not stopped by them.
@@ -21,12 +22,12 @@ use crate::facts::consequences;
 use crate::write::change::Change;
 use crate::write::plan::{self, PlanRequest, Planned};
 
-/// Longer than the node needs to ask the hosts and another cluster, and to calculate.
+/// Time limit for the plan. It is longer than the node needs to ask the hosts and another cluster, and to calculate.
 const TIME_LIMIT: Duration = Duration::from_secs(if cfg!(debug_assertions) { 90 } else { 45 });
 
 const TAKES_ACCESS: &str = "This change takes access away from other machines.";
 
-/// A change whose plan and warnings are printed.
+/// A change that cannot be a trial, after its plan and its warnings were printed.
 pub(crate) struct Untried {
     risk: Risk,
     takes_access: bool,
@@ -164,7 +165,8 @@ impl Untried {
     }
 }
 
-/// The question for a command that can be tried, but whose name does not say that others lose access.
+/// Asks a person for consent if the plan takes access away. This is for `unprotect`, which can be tried, but whose name does not suggest
+/// that anybody loses access.
 pub(crate) fn ask_if_access_is_lost(
     env: &mut Environment,
     client: &Client,
@@ -176,7 +178,7 @@ pub(crate) fn ask_if_access_is_lost(
     Ok(())
 }
 
-/// A row that the plan omits can take access away too.
+/// Whether the plan takes access away, or is truncated so that an omitted row could.
 fn can_take_access(plan: &Plan) -> bool {
     plan.takes_access() || !plan.has_all_rows()
 }
@@ -210,7 +212,8 @@ fn why_unknown(error: ClientError) -> Message {
     }
 }
 
-/// Without a login, the node would have had no lock-out to look for.
+/// The substitute for a plan that has failed. It reports an unknown lock-out risk only with `knows_ssh`, because the node has no login to
+/// check otherwise.
 fn unknown(why: Message, knows_ssh: bool) -> AdminPlan {
     if knows_ssh {
         return AdminPlan { logins: LoginCheck::unknown(why), ..AdminPlan::default() };
