@@ -1,4 +1,5 @@
-//! `status ADDRESS`.
+//! `status ADDRESS`: shows whether an IP address is blocked, by which blocks, lists or bans, and until when. It also names other programs
+//! that drop the connections of the address.
 
 use std::net::IpAddr;
 
@@ -40,6 +41,7 @@ pub(super) async fn print(
     Ok(())
 }
 
+/// The text for a terminal.
 fn view(screen: Screen, AddressStatus { verdict, notes, remarks }: &AddressStatus, now: Time) -> Page {
     let mut page = Page::new(screen);
     let end = |end: &Option<String>| Some(ending(end.as_ref()?.parse().ok()?, now));
@@ -89,6 +91,7 @@ fn view(screen: Screen, AddressStatus { verdict, notes, remarks }: &AddressStatu
     page
 }
 
+/// The text for a pipe.
 fn describe(AddressStatus { verdict, notes, .. }: &AddressStatus) -> String {
     let address = &verdict.address;
     let mut lines = vec![if verdict.blocked {
@@ -101,6 +104,7 @@ fn describe(AddressStatus { verdict, notes, .. }: &AddressStatus) -> String {
     lines.iter().map(|line| format!("{}\n", printable(line))).collect()
 }
 
+/// Says where a block comes from, as in `192.0.2.0/24 is in the list spam`.
 fn what(MatchingBlock { net, list, owner, host, .. }: &MatchingBlock) -> String {
     let place = host.as_ref().map(|host| format!(", only on {host}")).unwrap_or_default();
 
@@ -111,6 +115,7 @@ fn what(MatchingBlock { net, list, owner, host, .. }: &MatchingBlock) -> String 
     }
 }
 
+/// The line for one block in a pipe, with its end and the change that has added it.
 fn cause(block: &MatchingBlock) -> String {
     let MatchingBlock { expires, change, .. } = block;
     let what = what(block);

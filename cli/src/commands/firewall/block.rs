@@ -1,4 +1,5 @@
-//! `block` and `unblock`.
+//! `block` and `unblock`: make the hosts drop all traffic of some addresses, whatever the rules allow, and take that back. This file turns
+//! the arguments into a `CommandSpec`, which `send` sends to the node, or `queue` leaves for later.
 
 use appliance_resources::command::{BlockSpec, CommandSpec, UnblockSpec};
 
@@ -8,6 +9,7 @@ use crate::args::firewall::{Block, Unblock};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 
+/// Converts the arguments, and reads the addresses from the file of `-f`. A rules file uses this too.
 pub(super) fn spec(args: &Block, env: &mut Environment) -> Result<BlockSpec, CommandError> {
     Ok(BlockSpec {
         addresses: match &args.list.filename {

@@ -1,4 +1,6 @@
-//! `cluster-access`. At a terminal, it shows the plan and asks. A script gets a warning about the clients that lose access.
+//! `cluster-access`: sets which clients may reach the ports of the cluster itself.
+//!
+//! At a terminal, the command shows the plan and asks. A script gets a warning about the clients that lose access.
 
 use appliance_resources::command::{ClusterPortsSpec, CommandSpec};
 

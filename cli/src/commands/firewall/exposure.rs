@@ -1,4 +1,5 @@
-//! Asks a node what the hosts expose, for `status`, `report` and the previews.
+//! Sends the Exposure query, for `status`, `report` and the preview of `protect`. The *exposure* of a host is the list of its listening
+//! ports, each with its program and with the clients that the rules let in.
 
 use appliance_analysis::exposure::{HostExposure, Service};
 use appliance_host::sockets::listeners;
@@ -9,14 +10,14 @@ use crate::client::Client;
 use crate::commands::stored;
 use crate::exit::CommandError;
 
-/// What the node adds to the released fields of an Exposure. An older node adds nothing.
+/// The optional fields to request besides those that scripts get. An older node adds nothing.
 #[derive(Clone, Copy)]
 pub(super) enum Extra {
     /// The rules that lack something, such as an address.
     Remarks,
     /// The parts of messages, and the titles of rules.
     Words,
-    /// These, and the table of access of each host.
+    /// All of `Words`, and for each host the table of who can reach which port.
     Tables,
 }
 
@@ -52,14 +53,14 @@ pub(super) async fn ask_with(
     Ok(status)
 }
 
-/// The text in a pipe stays as it was released, so a script gets the remarks as warnings.
+/// The remarks of all hosts as warnings for a script, because standard output in a pipe must not change between releases.
 pub(super) fn remarks(hosts: &[HostExposure]) -> Vec<String> {
     let remarks = hosts.iter().flat_map(|host| host.remarks.iter().map(move |remark| (host, remark)));
 
     remarks.map(|(host, remark)| printable(&format!("on {}, {}", host.name, remark.text))).collect()
 }
 
-/// This process may look into more processes than the node.
+/// Fills in the program names that the node could not find on this host. `ctl` may have the right to inspect more processes than the node.
 fn add_processes(own: &mut HostExposure) {
     let mut unnamed: Vec<&mut Service> = own.exposure.all_services().collect();
     unnamed.retain(|service| service.process.is_empty() && service.published_as.is_none());

@@ -1,4 +1,5 @@
-//! `drops` and `flows`.
+//! `drops` and `flows`: list the traffic that the hosts have seen, once or with `--watch`. A *flow* is the record of all connections from
+//! one client to one port. `drops` lists only the flows that are denied or would be denied.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -29,13 +30,13 @@ const HEADINGS: [&str; 9] = ["FROM", "TO", "PORT", "VERDICT", "COUNT", "FIRST", 
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The rows that a watch compares.
+/// Upper limit for the flows that `--watch` requests and compares in each round.
 const WATCHED_MAX: usize = 2_000;
 
-/// A view asks for so many more flows than it shows, because it leaves out those of blocked addresses, and joins neighbouring ports.
+/// A terminal requests this many flows more than it shows, because it hides those of blocked addresses, and merges neighbouring ports.
 const UNLISTED_MAX: usize = 500;
 
-/// The commands, totals and ports of scans in the output, unless it is wide.
+/// Upper limit for each list below the table (suggested commands, totals, scanned ports), unless the output is wide.
 const LISTED_MAX: usize = 3;
 
 /// For each host and flow, its count and the age of its last packet.
@@ -49,6 +50,7 @@ pub(crate) async fn flows(args: &FlowFlags, env: &mut Environment) -> Result<Exi
     run(args, Vec::new(), env).await
 }
 
+/// Runs either command. `usual` are the verdicts to list without `--verdict`; an empty list means all.
 async fn run(
     args: &FlowFlags,
     usual: Vec<Outcome>,
@@ -70,6 +72,7 @@ async fn run(
         scans: args.scans,
         limit: if args.watch { WATCHED_MAX } else { args.limit.into() },
     };
+
     let mut wanted = Wanted {
         cluster_servers: BTreeSet::new(),
         has_allowed: filter.verdicts.is_empty() || filter.verdicts.contains(&Outcome::Allow),
@@ -106,7 +109,7 @@ async fn run(
     let random =
         random_ports::warn(&mut env.console, &client, advised.filter_map(local_port).collect()).await;
 
-    // A pipe keeps the command for a random port, because its text must not change.
+    // A rule for a random NFS port is bad advice, so a terminal omits it. A pipe keeps it, because its text must not change.
     if is_view {
         for flow in &mut status.traffic.flows {
             if local_port(flow).is_some_and(|port| random.contains(&port)) {
@@ -167,7 +170,7 @@ async fn watch(
         for flow in status.traffic.flows {
             let (id, state) =
                 ((flow.host.clone(), flow.key, flow.decision.clone()), (flow.count, flow.last_seconds_ago));
-            // The count also falls, when a minute leaves the time of --since.
+            // A higher count alone would miss packets, because the count falls when an old minute leaves the window of `--since`.
             let is_new = |(count, age): &(u64, u32)| flow.count > *count || flow.last_seconds_ago + 1 < *age;
             let is_changed = known
                 .as_ref()
@@ -223,6 +226,7 @@ fn report(traffic: &HostTraffic, is_wide: bool, names_flows: bool) -> String {
             Table::new(&HEADINGS, traffic.flows.iter().map(|flow| row(flow, is_wide)).collect()).render()
         }
     };
+
     let mut lines = Vec::new();
     lines.extend(
         (traffic.more_flows > 0)
@@ -239,6 +243,7 @@ fn report(traffic: &HostTraffic, is_wide: bool, names_flows: bool) -> String {
             ports.join(", ")
         ));
     }
+
     if traffic.denied > 0 {
         lines.push(format!(
             "Denied in the last {time}: exactly {} packets, of which {} were sampled for COUNT.",
@@ -258,6 +263,8 @@ fn report(traffic: &HostTraffic, is_wide: bool, names_flows: bool) -> String {
             traffic.omitted
         )
     }));
+
+    // Suggest the commands that would admit the flows, each command only once.
     let mut known = BTreeSet::new();
     let remedies = traffic
         .flows

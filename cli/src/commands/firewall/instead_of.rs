@@ -1,4 +1,5 @@
-//! Reads the value of `--instead-of`, which is the command of another rule.
+//! Parses the value of `--instead-of`, which names the rule that a new rule replaces. The value is itself a command line, as in
+//! `allow 8080/tcp --instead-of 'allow 80/tcp'`.
 
 use appliance_planner::rule_command::RuleCommand;
 use appliance_resources::command::ReplacedSpec;

@@ -1,4 +1,5 @@
-//! The content of a list, from `-f` or `--url`, and the commands `list`, `refresh` and `never-block`.
+//! `list`, `refresh` and `never-block`. A *list* is a named set of addresses from a file (`-f`) or a URL (`--url`). `allow`, `deny` and
+//! `block` take the same flags, and read them with the functions here.
 
 use std::fs::File;
 use std::io::Read;
@@ -18,7 +19,7 @@ use crate::output::first_names;
 /// Upper limit for a file.
 const FILE_BYTES_MAX: usize = 128 * 1024 * 1024;
 
-/// Private networks of a list that the warning names.
+/// Upper limit for the private networks that the warning about a list names.
 const PRIVATE_NETS_MAX: usize = 3;
 
 pub(crate) async fn store(args: &List, env: &mut Environment) -> Result<ExitStatus, CommandError> {
@@ -50,7 +51,7 @@ pub(crate) async fn never_block(
     Command::new(env, CommandSpec { never_block, ..CommandSpec::default() })?.run(env, &args.change).await
 }
 
-/// `None` without `--url`.
+/// The download settings from `--url` and its options. `None` without `--url`.
 pub(super) fn download(flags: &ListFlags) -> Option<DownloadSpec> {
     if flags.url.is_empty() {
         return None;
@@ -97,11 +98,13 @@ pub(super) fn read(
     for warning in file.warning.iter().chain(&file.skipped) {
         env.console.warn(format!("{name} {warning}"));
     }
+
     let private = NetSet::private();
     let nets = if flags.public_only { private.remove_from(file.nets) } else { file.nets };
     if nets.is_empty() {
         return Err(format!("{name} has no address that is public; nothing was changed").into());
     }
+
     let own = nets.iter().filter(|net| private.overlaps(net));
     let own = first_names(own.map(net_text), PRIVATE_NETS_MAX);
     if !own.is_empty() {

@@ -1,4 +1,5 @@
-//! Explains an argument of `allow` or `deny` that is no port, because it is a host, an address, or a part of a name with a blank.
+//! Suggests a corrected command line if `allow` or `deny` gets a word that is no port where it expects one. The word can be a host or an
+//! address (`allow 8080 db1`), or half of a name with a blank (`allow Nginx Full`).
 
 use appliance_planner::text::quoted_words;
 use appliance_resources::{Message, parse_net};
@@ -26,7 +27,8 @@ pub(super) async fn explain(
     }
 }
 
-/// Warns of a host with the name of a service, as in `deny 80 --except web1 mysql`. It counts as a port, so the command is valid.
+/// Warns if a word counts as a port although it is also the name of a host, like `mysql` in `deny 80 --except web1 mysql`. Such a command
+/// is valid, so it causes no error.
 pub(super) async fn warn_of_hosts_as_ports(env: &mut Environment, services: &Services) {
     let words = usage::words_after_ctl(&env.words);
     let is_port = |word: &str| services.resolve(&[word.to_owned()]).is_ok();
@@ -52,7 +54,7 @@ pub(super) async fn warn_of_hosts_as_ports(env: &mut Environment, services: &Ser
     }
 }
 
-/// For `allow Nginx Full`.
+/// The correction for a name that lacks its quotes, as in `allow Nginx Full`.
 fn of_name(env: &Environment, services: &Services, ports: &[String]) -> Option<String> {
     let mut runs = (2..=ports.len()).rev().flat_map(|length| ports.windows(length));
     let (run, name) = runs.find_map(|run| Some((run, services.profile_or_its_ports(&run.join(" "))?)))?;
@@ -60,7 +62,7 @@ fn of_name(env: &Environment, services: &Services, ports: &[String]) -> Option<S
     Some(format!("{:?} is one name, so write: {}", run.join(" "), corrected(env, run, &[&name])?))
 }
 
-/// For `allow '80 443'`.
+/// The correction for ports that are separated by blanks in one argument, as in `allow '80 443'`.
 fn of_several_ports(env: &Environment, services: &Services, ports: &[String]) -> Option<String> {
     let wrong = ports.chunks(1).find(|word| services.resolve(word).is_err())?;
     let joined = Vec::from_iter(wrong[0].split_whitespace()).join(",");
@@ -69,7 +71,8 @@ fn of_several_ports(env: &Environment, services: &Services, ports: &[String]) ->
     Some(format!("several ports need commas, so write: {}", corrected(env, wrong, &[&joined])?))
 }
 
-/// For `allow 8080 db1`. With only `--to`, the port would open to everybody, so the form for a client comes first.
+/// The correction for a host or an address without its flag, as in `allow 8080 db1`. It suggests `--from` first, because with only `--to`
+/// the port would open to everybody.
 async fn of_peer(env: &mut Environment, services: &Services, ports: &[String]) -> Option<String> {
     let wrong = ports.chunks(1).skip(1).find(|word| services.resolve(word).is_err())?;
     let word = &wrong[0];

@@ -1,9 +1,11 @@
-//! The commands that need no manifest. [`protect`], [`rule`], [`nat`] and [`block`] turn their arguments into a Command, and [`send`]
-//! lets the node plan and write it. For a node that is too old for that, [`released`] runs the same planner here, on a [`remote_source`].
+//! The everyday firewall commands, which need no YAML manifest.
 //!
-//! [`status`] only reads. [`list`] reads what the user has downloaded, and [`import`] another firewall.
-//! [`rules_file`] has `export` and `sync`, and [`report`] lists the open ports of all hosts for an audit.
-//! [`services`] lists the names of ports.
+//! [`protect`], [`rule`], [`nat`] and [`block`] turn their arguments into a *Command*: an API request (`CommandSpec`) that says what the
+//! user has typed, such as `allow 443/tcp`. [`send`] sends it, and the node's planner turns it into objects and stores them. For a node
+//! that is too old for Commands, [`released`] runs the same planner here, on a [`remote_source`].
+//!
+//! [`status`] shows the open ports of a host, and [`report`] those of all hosts for an audit. [`list`] reads lists of addresses, and
+//! [`import`] another firewall. [`rules_file`] has `export` and `sync`. [`services`] lists the names of ports.
 
 mod address_status;
 pub(crate) mod block;

@@ -1,4 +1,5 @@
-//! Refuses a new rule for a DNS name without an address, which is usually a typing error, for example in the name of a host.
+//! Refuses a new `allow` rule for a DNS name that does not resolve. Such a name is usually a typing error, for example in the name of a
+//! host. `--no-lookup` skips the check.
 
 use std::collections::BTreeSet;
 use std::net::ToSocketAddrs;
@@ -15,7 +16,8 @@ use crate::exit::CommandError;
 /// How long one lookup may take.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Checks the names in an `allow`. The node says which of them are in DNS, because hosts and lists win.
+/// Looks up the DNS names in an `allow`. A dry run on the node tells which words are DNS names, because a host or a list with the same name
+/// takes precedence.
 pub(super) async fn run(mut command: Command) -> Result<(), CommandError> {
     let Some(rule) = command.spec.allow.as_ref().filter(|rule| !rule.remove) else { return Ok(()) };
     let mut peers = rule.from.iter().chain(&rule.to).flatten().flat_map(|value| value.split(','));
@@ -23,7 +25,7 @@ pub(super) async fn run(mut command: Command) -> Result<(), CommandError> {
         return Ok(());
     }
     let preview = command.preview().await?;
-    // A script can repeat its command while DNS is down.
+    // Skip the lookup for a rule that exists, so that a script can repeat its command while DNS is down.
     if preview.changed != Some(true) {
         return Ok(());
     }
@@ -45,7 +47,7 @@ async fn look_up(name: String) -> Result<(), String> {
     // With the final dot, the search domains do not apply, as in the rule.
     let absolute = format!("{name}.");
     let (sender, result) = oneshot::channel();
-    // The C library cannot cancel a lookup, and the runtime would wait for a blocking task.
+    // Use a plain thread: the C library cannot cancel a lookup, and the runtime would wait for a blocking task at its shutdown.
     std::thread::spawn(move || sender.send((absolute, 0).to_socket_addrs()));
     let why = match timeout(LOOKUP_TIMEOUT, result).await {
         Ok(Ok(Ok(_))) => return Ok(()),

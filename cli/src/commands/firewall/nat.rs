@@ -1,4 +1,5 @@
-//! `port-forward` and `masquerade`.
+//! `port-forward` (destination NAT) and `masquerade` (source NAT). This file turns their arguments into a `NatSpec`, for the command line
+//! and for a rules file. `past_docker` sends the command, after a question if Docker would drop its connections.
 
 use appliance_resources::command::{CommandSpec, NatSpec, ReplacedSpec};
 
@@ -53,6 +54,7 @@ pub(super) fn masquerade_spec(args: &Masquerade) -> NatSpec {
     NatSpec { out_on: if_given(out_on), source: if_given(source), except: if_given(except), ..spec(rule) }
 }
 
+/// Converts the flags that both commands have.
 fn spec(args: &NatFlags) -> NatSpec {
     let NatFlags { on, from, at, comment, lifetime, remove, docker, instead_of: _ } = args;
 

@@ -1,4 +1,5 @@
-//! Asks a person for `--past-docker` if Docker would drop the connections of a new rule.
+//! Offers `--past-docker` to a person if Docker would drop the connections of a new rule for forwarded traffic or NAT. With that flag, the
+//! node adds a rule to the FORWARD chain of iptables that lets these connections pass.
 //!
 //! A script can have a terminal too, and does not expect the question. So the question has a time limit, and takes no input that
 //! was there before it.
@@ -26,6 +27,7 @@ const QUESTION: &str = "Docker would drop the connections of this rule. The node
     DOCKER-USER and the isolation of containers stay in force.\n\
     Let them pass Docker (--past-docker)? [y/N] ";
 
+/// Runs a command, after asking for `--past-docker` if the rule needs it.
 pub(super) async fn ask_and_run(
     env: &mut Environment,
     spec: CommandSpec,
@@ -44,7 +46,8 @@ pub(super) async fn ask_and_run(
     command.run(env, flags).await
 }
 
-/// A process in the background is stopped if it reads from its terminal.
+/// Whether a person can answer. This includes being in the foreground, because a background process is stopped if it reads from its
+/// terminal.
 fn has_terminal(env: &Environment) -> bool {
     env.interactive
         && env.console.terminal
@@ -73,7 +76,7 @@ fn with_consent(spec: &CommandSpec) -> Option<CommandSpec> {
     Some(agreed)
 }
 
-/// An error of the dry run is left to the write.
+/// Asks the node in a dry run. An error counts as no, because the write will report it.
 async fn docker_would_drop(command: &Command, flags: &ChangeFlags) -> bool {
     let trial = flags.trial.confirm.map(|duration| format!("{}s", duration.as_secs()));
     let preview = post(&command.client, &CommandSpec { trial, ..command.spec.clone() }, &DryRunOnly).await;
@@ -82,7 +85,7 @@ async fn docker_would_drop(command: &Command, flags: &ChangeFlags) -> bool {
 }
 
 fn agrees(env: &mut Environment) -> Result<bool, CommandError> {
-    // Earlier input is the next line of a script, or its end.
+    // Input that is already waiting is no answer: it is the next line of a script, or the end of the input.
     if has_input_within(0) {
         return Ok(false);
     }

@@ -97,7 +97,8 @@ pub(super) async fn print(
     Ok(ExitStatus::Success)
 }
 
-/// That nothing listens is news only for one host. With a bare number, it is usual for UDP.
+/// Whether to show a remark about the port. The remark that nothing listens is shown only for a single host. For a number without a
+/// protocol, it is shown only for TCP, because an unused UDP port is normal.
 fn is_wanted(remark: &PortRemark, port: PortFilter, is_for_one_host: bool) -> bool {
     match (remark.protocol, port.protocol()) {
         (None, _) => port.number().is_some(),
@@ -106,7 +107,8 @@ fn is_wanted(remark: &PortRemark, port: PortFilter, is_for_one_host: bool) -> bo
     }
 }
 
-/// A bare number stands for TCP and UDP. The row for UDP is left out if it is closed and no program listens there.
+/// The rows of one host. A bare number stands for TCP and UDP, but the row for UDP is left out if it is closed and no program listens
+/// there.
 fn rows(host: &HostExposure, port: PortFilter, is_wide: bool) -> Vec<PortRow<'_>> {
     let rows_of = |protocol, number| port_rows::of_port(host, protocol, number, is_wide);
 
@@ -121,6 +123,7 @@ fn rows(host: &HostExposure, port: PortFilter, is_wide: bool) -> Vec<PortRow<'_>
     }
 }
 
+/// One row for `-o json` and `-o yaml`.
 fn as_data(host: &HostExposure, row: &PortRow<'_>) -> Value {
     let reasons = Vec::from_iter(row.reasons.iter().map(|reason| &reason.text));
 

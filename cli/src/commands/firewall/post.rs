@@ -1,4 +1,5 @@
-//! The request with a Command, for a node of any version.
+//! Posts a Command, such as `allow 443/tcp`, to the node. If the node is too old for the Command or for one of its fields, this file falls
+//! back to `released`. The callers therefore need not know the version of the node.
 
 use appliance_resources::command::{CommandSpec, CommandStatus, PATH};
 
@@ -21,7 +22,7 @@ pub(super) async fn post(
         .map_err(|error| plain_refusal::of_command(refusal, error))
 }
 
-/// What the node does while the command waits for it.
+/// The text of the progress indicator while the command waits for the node.
 fn activity(spec: &CommandSpec, is_dry_run: bool) -> String {
     let rule = spec.allow.as_ref().or(spec.deny.as_ref());
     let downloads = spec.refresh.is_some()
@@ -45,9 +46,12 @@ async fn post_to_any_version(
 ) -> Result<CommandStatus, ClientError> {
     let is_long = [&spec.allow, &spec.deny].into_iter().flatten().any(has_long_list)
         || spec.block.as_ref().is_some_and(|block| block.addresses.len() > SHORT_LIST_MAX);
+
+    // Before sending a long list, check that the node knows Commands. An older one may close the connection instead of responding with 404.
     if is_long && matches!(client.get(PATH).await, Err(ClientError::Api(error)) if error.code == 404) {
         return released::run(client, spec, permit).await;
     }
+
     let mut response = client.write(permit, spec).await;
     let mut warning = None;
     if response.as_ref().is_err_and(released::refuses_profiles) {
@@ -71,6 +75,7 @@ async fn post_to_any_version(
     }
 }
 
+/// Whether the command comes from `import`, which sends a `protect` with rules.
 pub(super) fn is_import(spec: &CommandSpec) -> bool {
     spec.protect.as_ref().is_some_and(|protect| protect.with.is_some())
 }

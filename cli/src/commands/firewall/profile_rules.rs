@@ -1,4 +1,5 @@
-//! Finds the rules that an application profile has left, so that `--remove` takes them back after its file has changed or gone.
+//! Finds the stored rules that came from an application profile of ufw or firewalld, as with `allow 'Nginx Full'`. `--remove` uses them, so
+//! that it still removes the right ports after the profile's file has changed or has been deleted.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +15,7 @@ use crate::environment::Environment;
 use crate::exit::CommandError;
 use crate::services::key;
 
-/// The ports of the stored rules that belong to the profiles with these `names`, each with the key of its name.
+/// The ports of the stored rules that belong to the profiles with these `names`. Each comes with the normalised name of its profile.
 ///
 /// `removal` returns the command for some ports. Only the rules with its action, clients and servers count.
 pub(super) async fn find(

@@ -1,4 +1,6 @@
-//! `protect` and `unprotect`.
+//! `protect` closes the incoming ports of hosts, except for SSH, the cluster and the ports that rules allow. `unprotect` opens them again.
+//!
+//! `protect` first shows what will close and asks for consent. `import` uses the same preview.
 
 use appliance_protocol::queries::exposure::{ExposureRequest, ExposureStatus};
 use appliance_protocol::queries::impact::ImpactRequest;
@@ -32,7 +34,7 @@ pub(super) fn spec(args: &Protect, allowed: Resolved) -> ProtectSpec {
     }
 }
 
-/// The options of a token, or `None` if the command line has none.
+/// The `protect` options of `token create`, for the hosts that join with the token. `None` if the command line has none.
 pub(crate) fn spec_of_token(
     args: &ProtectOptions,
     env: &mut Environment,
@@ -75,7 +77,7 @@ pub(crate) async fn protect(args: &Protect, env: &mut Environment) -> Result<Exi
     let planned = command.preview().await?.clone();
     command.examine(env).await?;
 
-    // A host that joins meanwhile is not in the preview, so it stays as it is.
+    // Protect exactly the hosts of the preview, so that a host that joins meanwhile stays as it is.
     let endpoints = planned.objects.iter().filter(|object| object["kind"] == Kind::HostEndpoint.name());
     let hosts: Vec<String> = endpoints.map(|endpoint| object::text(endpoint, "/spec/node")).collect();
     show_preview(&args.change, args.yes, env, &mut command, &hosts, &planned).await?;
@@ -91,7 +93,8 @@ pub(crate) async fn unprotect(args: &Unprotect, env: &mut Environment) -> Result
     command.spec.unprotect =
         Some(UnprotectSpec { hosts: hosts(&command.client, &args.hosts, &env.words).await });
 
-    // Only a protected host has labels in the rules of other hosts, so its access to them can end.
+    // Show the plan, because `unprotect` can take access away too: the rules of other hosts match a host's labels only while it is
+    // protected.
     let flags = &args.change;
     if !flags.impact
         && flags.objects().is_none()
@@ -106,7 +109,8 @@ pub(crate) async fn unprotect(args: &Unprotect, env: &mut Environment) -> Result
     command.run(env, &args.change).await
 }
 
-/// In `--dry-run server`, the last word is the value of the flag as kubectl has it, unless a host has that name.
+/// The hosts that the command line names. kubectl users write `--dry-run server`, which parses as a flag and a host. So that word is
+/// dropped, unless a host really has the name `server`.
 async fn hosts(client: &Client, named: &[String], line: &[String]) -> Option<Vec<String>> {
     const VALUE: &str = "server";
 
@@ -119,7 +123,7 @@ async fn hosts(client: &Client, named: &[String], line: &[String]) -> Option<Vec
     if_given(&hosts)
 }
 
-/// Shows what will close, and asks.
+/// Shows what will close, and asks for consent unless `has_agreed` is set. `planned` is the result of the command's dry run.
 pub(super) async fn show_preview(
     change: &ChangeFlags,
     has_agreed: bool,
@@ -200,6 +204,7 @@ async fn after_change(
     exposure::ask(client, request).await
 }
 
+/// Reads the answer to a question that the caller has printed. Fails unless it is yes.
 pub(super) fn read_consent(env: &mut Environment) -> Result<(), CommandError> {
     if !env.interactive {
         return Err("nothing was changed, because standard input is no terminal; add --yes".into());

@@ -1,4 +1,5 @@
-//! The flag `--queue` of `block` and `unblock`.
+//! `block --queue` and `unblock --queue`: append the command to a file, from which the local node runs it later. This is for programs that
+//! can neither wait nor retry, such as fail2ban. `crate::ban_queue` has the file and its reader.
 
 use appliance_planner::request::{Defaults, Request};
 use appliance_planner::source::PlanError;
@@ -10,7 +11,7 @@ use crate::ban_queue::{Entry, Queue};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 
-/// Leaves a command to the local node. With a remote node, there is no queue, and the command runs as usual.
+/// Queues a command for the local node. With a remote node, there is no queue, and the command runs as usual.
 pub(super) async fn add(
     command: Command,
     env: &mut Environment,
@@ -19,7 +20,7 @@ pub(super) async fn add(
     let Some(path) = command.client.socket().map(Queue::path) else {
         return command.run(env, flags).await;
     };
-    // The node could report a mistake only in its log.
+    // Validate the command here, because the node could report a mistake only in its log.
     Request::parse(&command.spec, Defaults { host: None, now: env.now.into() })
         .map_err(PlanError::into_message)?;
     let session = command.client.session().map(str::to_owned);
@@ -39,7 +40,8 @@ pub(super) async fn add(
     Ok(ExitStatus::Success)
 }
 
-/// The author never sees the refusal of a queued block, so one refused address must not prevent the others.
+/// Splits a block into one command for each address. The author never sees the refusal of a queued block, so one refused address must not
+/// prevent the others.
 fn one_for_each_address(mut spec: CommandSpec) -> Vec<CommandSpec> {
     let Some(mut block) = spec.block.take() else { return vec![spec] };
     let mut commands = Vec::new();

@@ -1,4 +1,5 @@
-//! Finds the random ports of NFS among those for which `drops`, `flows` or `suggest` would advise a rule.
+//! Warns if `drops`, `flows` or `suggest` would advise a rule for a random port of NFS. The helper programs of NFS choose new ports when
+//! they restart, so such a rule would stop working.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +17,7 @@ const HOSTS_MAX: usize = 16;
 /// A host, a protocol and a port.
 pub(super) type HostPort = (String, u8, u16);
 
-/// Warns of those `ports` at which a helper of NFS listens by chance, and returns them.
+/// Warns of those `ports` at which a helper of NFS listens by chance. Returns all random NFS ports of the hosts that it has asked.
 pub(super) async fn warn(
     console: &mut Console,
     client: &Client,

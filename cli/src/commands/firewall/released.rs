@@ -1,4 +1,5 @@
-//! Runs a Command for a node that does not know this kind: plans here, and sends the objects in a transaction or a trial.
+//! Compatibility with older nodes, for `post`. If a node does not know Commands such as `allow 443/tcp`, `ctl` runs the planner itself and
+//! sends the resulting objects in a transaction or a trial. This file also recognises the errors of nodes that lack single fields.
 
 use std::collections::BTreeMap;
 
@@ -24,12 +25,14 @@ use crate::exit::CommandError;
 use crate::write::change::Change;
 use crate::write::transaction;
 
-/// A larger change, which only a long list has, takes several revisions. A node accepts 16 MiB at once.
+/// Upper limit for one transaction, because a node accepts 16 MiB at once. A larger change, which only a long list causes, takes several
+/// revisions.
 const TRANSACTION_BYTES_MAX: usize = 15 * 1024 * 1024;
 
 /// Attempts while other clients change the same objects.
 const ATTEMPTS_MAX: usize = 5;
 
+/// Plans and writes a Command. Returns the status that a current node would have sent.
 pub(super) async fn run(
     client: &Client,
     spec: &CommandSpec,
@@ -68,6 +71,7 @@ pub(super) async fn run(
             Ok(plan)
         })
     };
+
     let mut plan = read().await?;
     if let Some(duration) = trial
         && plan.is_change()
@@ -82,6 +86,8 @@ pub(super) async fn run(
             ..plan.status(spec.show_objects)
         });
     }
+
+    // After a failed write, plan again. A different plan means that another client has changed the objects, so the write is retried.
     let mut attempts = 1;
     loop {
         let changes = Change::of_plan(&plan);
@@ -119,7 +125,7 @@ pub(super) fn refuses_profiles(error: &ClientError) -> bool {
     status.cause == FailureCause::UnknownField && status.field.ends_with(".profiles")
 }
 
-/// The command for such a node, which removes a rule even if another profile needs it.
+/// The command without the field `profiles`, for a node that refuses it. That node removes a rule even if another profile needs it.
 pub(super) fn without_profiles(spec: &CommandSpec) -> CommandSpec {
     let mut spec = spec.clone();
     let replaced = spec.instead_of.iter_mut().flat_map(|rule| [&mut rule.allow, &mut rule.deny]);
@@ -133,7 +139,7 @@ pub(super) fn without_profiles(spec: &CommandSpec) -> CommandSpec {
     spec
 }
 
-/// The warning for a removal at such a node, if another profile has one of its ports.
+/// The warning for a removal without `profiles`, if another profile shares one of the removed ports.
 pub(super) fn shared_ports_warning(spec: &CommandSpec) -> Option<CommandWarning> {
     let removal = spec.allow.as_ref().or(spec.deny.as_ref()).filter(|rule| rule.remove)?;
     let others = removal.profiles.iter().filter(|profile| profile.is_other);
@@ -148,7 +154,8 @@ pub(super) fn shared_ports_warning(spec: &CommandSpec) -> Option<CommandWarning>
     Some(CommandWarning::new(WarningReason::Replaced, message))
 }
 
-/// The node checks only the objects that a transaction has.
+/// Refuses a plan that depends on an object of the open trial. The node checks only the objects that a transaction writes, so this checks
+/// those that the plan keeps or reads.
 fn check_open_trial(plan: &ObjectPlan, source: &dyn Source) -> Result<(), String> {
     let mut unchanged =
         plan.steps().iter().filter(|step| matches!(step.operation, Operation::Keep(_) | Operation::Read));
@@ -161,6 +168,7 @@ fn check_open_trial(plan: &ObjectPlan, source: &dyn Source) -> Result<(), String
     }
 }
 
+/// Collects the facts about SSH that `protect` needs, for each host. `own` is the name of the local node.
 async fn ask_hosts(
     client: &Client,
     protect: &Protect,
@@ -189,11 +197,11 @@ async fn ask_hosts(
     Ok(hosts)
 }
 
-/// Returns the last revision, or 0 if nothing was written.
+/// Writes each part as one transaction. Returns the last revision, or 0 if nothing was written.
 async fn commit(client: &Client, parts: &[&[Change]], permit: &dyn Permit) -> Result<u64, CommandError> {
     let is_dry_run = permit.is_dry_run();
     let mut revision = 0;
-    // A refusal of the last part must not leave a part of a list.
+    // Check all parts first, so that a refusal of the last one does not leave half a list.
     if is_dry_run || parts.len() > 1 {
         for part in parts {
             transaction::commit(client, part, &DryRunOnly).await?;
@@ -210,7 +218,7 @@ async fn commit(client: &Client, parts: &[&[Change]], permit: &dyn Permit) -> Re
     Ok(revision)
 }
 
-/// The changes for each transaction.
+/// Splits the changes into transactions of about `TRANSACTION_BYTES_MAX`. A new one begins only at a network set.
 fn parts(changes: &[Change]) -> Vec<&[Change]> {
     let (mut parts, mut start, mut bytes) = (Vec::new(), 0, 0);
     for (index, change) in changes.iter().enumerate() {

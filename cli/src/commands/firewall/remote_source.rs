@@ -1,7 +1,8 @@
-//! Lets the planner read objects through the API.
+//! Lets the planner, which turns commands into objects, run in `ctl` and read the stored objects through the API. `suggest`, the web page
+//! and the fallback for older nodes use this.
 //!
-//! The planner cannot wait for a request. So a read that is not known yet finds nothing and is noted, and the calculation is repeated
-//! when all noted reads are done.
+//! The planner is synchronous, and cannot wait for a request. So a read that is not cached yet returns nothing and is noted. `calculate`
+//! then fetches the noted reads and runs the planner again, until no read is missing.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,15 +25,20 @@ use crate::response::decode;
 
 #[derive(Default)]
 pub(crate) struct RemoteSource {
+    /// The results of the reads that were fetched.
     known: BTreeMap<Read, Vec<AnyResource>>,
+    /// The reads that the current run needs, and that are not fetched yet.
     missing: RefCell<BTreeSet<Read>>,
+    /// The objects that the open trial writes. `None` stands for a deletion.
     on_trial: BTreeMap<ResourceKey, Option<AnyResource>>,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Read {
     Object(ResourceKey),
+    /// The objects of a kind that match a label selector.
     List(Kind, String),
+    /// The Nodes at an earlier revision.
     NodesAt(u64),
 }
 
@@ -103,7 +109,7 @@ impl Source for RemoteSource {
         Ok(self.read(Read::List(kind, labels.to_owned())).to_vec())
     }
 
-    /// The lists of the API have the bans.
+    /// Returns nothing, because the lists from the API include the bans already.
     fn bans(&self, _: &dyn Fn(&ipnet::IpNet) -> bool, _: usize) -> Result<Vec<AnyResource>, PlanError> {
         Ok(Vec::new())
     }
@@ -124,7 +130,7 @@ impl Source for RemoteSource {
         Ok(None)
     }
 
-    /// An older node does not tell them, and refuses a list that has one.
+    /// Returns nothing, because an older node does not tell these addresses. It refuses a list that contains one.
     fn member_addresses(&self) -> Result<Vec<IpAddr>, PlanError> {
         Ok(Vec::new())
     }
@@ -143,7 +149,8 @@ impl Read {
                 items(*kind, client.get(&path).await)
             }
             Read::NodesAt(revision) => match past::list_at(client, Kind::Node, None, *revision, &[]).await {
-                // The history has policy for longer than Nodes. Then all hosts stay protected, which is the safe error.
+                // The history keeps policy for longer than Nodes. Without the old Nodes, all hosts stay protected, which errs on the safe
+                // side.
                 Err(error) if error.is_expired() => Ok(Vec::new()),
                 list => items(Kind::Node, list),
             },
@@ -174,7 +181,7 @@ pub(crate) async fn read_past(client: &Client, rollback: &Rollback) -> Result<Pa
     Ok(history)
 }
 
-/// A node that is older than a kind has no such objects.
+/// Decodes the response to a list. A 404 is an empty list, because a node that does not know a kind has no such objects.
 fn items(kind: Kind, list: Result<serde_json::Value, ClientError>) -> Result<Vec<AnyResource>, CommandError> {
     match list {
         Err(ClientError::Api(error)) if error.code == 404 => Ok(Vec::new()),

@@ -1,4 +1,5 @@
-//! `report`: asks each host for its open ports. `facts::port_rows` has the rows for people, and `facts::report` those for scripts.
+//! `report`: lists the open ports of all hosts or of the named ones, for an audit, as a table, CSV or JSON. It asks the hosts one at a
+//! time. `facts::port_rows` builds the rows for people, and `facts::report` those for scripts.
 
 use appliance_protocol::queries::exposure::ExposureRequest;
 use appliance_resources::Message;

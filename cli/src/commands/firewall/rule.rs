@@ -1,4 +1,5 @@
-//! `allow` and `deny`.
+//! `allow` and `deny`: add or remove one rule. This file resolves service names to ports and turns the arguments into a `RuleSpec`, for the
+//! command line and for a rules file. `send` sends the result to the node, which turns it into a policy.
 
 use appliance_planner::ports::Ports;
 use appliance_planner::rule_command::NO_LIMIT;
@@ -58,6 +59,7 @@ pub(super) fn deny_spec(
     Ok(RuleSpec { addresses: read_file(&args.rule.list, env)?, ..deny_without_file(args, resolved) })
 }
 
+/// Converts the arguments of `allow` without reading the file of `-f`.
 pub(super) fn allow_without_file(args: &Allow, resolved: Resolved) -> RuleSpec {
     let Allow { rule: flags, limit, per_64, no_limit, no_lookup: _, docker, change: _ } = args;
     let limit = match *limit {
@@ -79,7 +81,8 @@ pub(super) fn deny_without_file(args: &Deny, resolved: Resolved) -> RuleSpec {
     }
 }
 
-/// Both sides name all their fields, so that the compiler finds a flag without a field, and a field without a flag.
+/// Converts the flags that `allow` and `deny` share. The pattern and the result both list all their fields, so that the compiler finds a
+/// flag without a field, and a field without a flag.
 fn rule(args: &RuleFlags, resolved: Resolved) -> RuleSpec {
     let RuleFlags {
         ports,
@@ -128,7 +131,7 @@ fn read_file(flags: &ListFlags, env: &mut Environment) -> Result<Option<Vec<Stri
     flags.filename.as_deref().map(|path| list::read(env, path, flags)).transpose()
 }
 
-/// The ports of a command on the command line. Warns where they differ from what a name may promise.
+/// Resolves the port arguments, which can be names of services. Warns where the ports differ from what a name may promise.
 async fn resolve(action: Action, args: &RuleFlags, env: &mut Environment) -> Result<Resolved, CommandError> {
     let services = Services::of_this_machine();
     if !args.remove {
@@ -143,7 +146,8 @@ async fn resolve(action: Action, args: &RuleFlags, env: &mut Environment) -> Res
         return Ok(resolved);
     }
 
-    // The store does not have local rules, and they must work without it.
+    // A removal also looks up which ports a profile had when its rule was stored. `--local` skips that: local rules are not in the store,
+    // and must work without it.
     let names = services.other_names(&args.ports);
     let mut stored = Vec::new();
     if !names.is_empty() && !args.local {
@@ -168,7 +172,7 @@ async fn resolve(action: Action, args: &RuleFlags, env: &mut Environment) -> Res
     }
 }
 
-/// The numbers for the node, which does not have the names of this machine.
+/// The ports as numbers for the request, because the node does not know the service names of this machine.
 pub(super) fn port_texts(arguments: &[String], ports: &[Ports]) -> Vec<String> {
     // An empty argument is an error, and must not look like a command without a port.
     if ports.is_empty() { arguments.to_vec() } else { ports.iter().map(Ports::to_string).collect() }

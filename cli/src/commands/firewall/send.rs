@@ -1,4 +1,5 @@
-//! Sends a Command to a node, and prints its result. Nothing is printed as done before the node has done it.
+//! Runs a firewall command such as `allow 443/tcp`: passes it through the gate (`write::gate`), sends it to the node directly or as a
+//! trial, and prints the result. Nothing is printed as done before the node has done it.
 
 use appliance_resources::command::{CommandSpec, CommandStatus, WarningReason};
 use appliance_resources::expiry::{EARLIEST, Time};
@@ -27,9 +28,11 @@ use crate::write::gate::{self, Choice, Examined, Passage, TrialCause, WriteKind}
 use crate::write::plan::{PlanRequest, Planned};
 use crate::{output, views};
 
+/// One command on its way to the node. It caches its dry run and its lock-out check, which several steps need.
 pub(crate) struct Command {
     pub(crate) client: Client,
     pub(crate) spec: CommandSpec,
+    /// The result of the dry run, once it was made.
     preview: Option<CommandStatus>,
     /// Whether the caller has the result of [`Command::plan`], which `--impact` must not repeat.
     has_plan: bool,
@@ -39,7 +42,7 @@ pub(crate) struct Command {
 
 impl Command {
     pub(crate) fn new(env: &mut Environment, mut spec: CommandSpec) -> Result<Command, CommandError> {
-        // The node may be a device without a clock.
+        // Send the time of this machine if it is plausible, because the node may be a device without a clock.
         if env.now >= EARLIEST {
             spec.now = Some(Time::from(env.now).to_string());
         }
@@ -59,7 +62,8 @@ impl Command {
         self.run_as(env, flags, kind, None).await
     }
 
-    /// The same for a command with its own rule about trials. `now` is the value of `--now`, if the command has that flag.
+    /// Like `run`, for a command whose `kind` has its own rule about trials. `now` is the value of `--now`, or `None` if the command lacks
+    /// that flag.
     pub(crate) async fn run_as(
         mut self,
         env: &mut Environment,
@@ -114,7 +118,8 @@ impl Command {
         let waiting = WriteFlags { wait: flags.wait, timeout: flags.timeout, ..WriteFlags::default() };
         let enforced = wait::until_enforced(&self.client, &waiting, revision, &[]);
 
-        // A script reads at once that the change is stored. A tick says that it is in force.
+        // A pipe gets the result at once, since it only says that the change is stored. A terminal waits for the hosts first, because its
+        // tick says that the change is in force.
         if !env.console.will_show_view(OutputFormat::Table) {
             print(env, flags, status);
             return enforced.await;
@@ -156,7 +161,7 @@ impl Command {
         planned
     }
 
-    /// Stands in for the plan where no table can be printed. An error of the dry run is left to the write.
+    /// Warns of the clients that lose access, where no plan can be printed. An error of the dry run is left to the write.
     pub(super) async fn warn_of_lost_access(&mut self, env: &mut Environment) {
         let Ok(changes) = self.changes().await else { return };
 
@@ -233,7 +238,8 @@ impl Command {
         Ok(self.without_listed_rules(env, status))
     }
 
-    /// A terminal shows each rule of an import once. Scripts read the result of each rule from a pipe.
+    /// On a terminal, summarises the rules of an import, which the preview has listed already. A pipe keeps the result of each rule for
+    /// scripts.
     fn without_listed_rules(&self, env: &Environment, mut status: CommandStatus) -> CommandStatus {
         if is_import(&self.spec) && env.console.will_show_view(OutputFormat::Table) {
             views::change::summarise_imported_rules(&mut status);
@@ -336,14 +342,14 @@ pub(super) fn warn(env: &mut Environment, status: &CommandStatus) {
     env.console.warn_of(warnings);
 }
 
-/// Scripts rely on the exit status of `unblock` to know that an address is free.
+/// Fails if an address is still blocked after `unblock`. Scripts rely on the exit status to know that the address is free.
 fn check_unblocked(status: &CommandStatus) -> Result<(), CommandError> {
     let remaining = status.warnings.iter().filter(|warning| warning.reason == WarningReason::StillBlocked);
     let remaining = Message::join(remaining.map(|warning| warning.text()), "\n");
     if remaining.is_empty() { Ok(()) } else { Err(remaining.into()) }
 }
 
-/// With `-o`, standard output has only the objects.
+/// Prints the result of a command. With `-o`, standard output has only the objects, and the messages go to standard error.
 pub(super) fn print(env: &mut Environment, flags: &ChangeFlags, status: &CommandStatus) {
     let made = match (&status.trial, flags.is_dry_run()) {
         (Some(_), _) => Made::OnTrial,

@@ -1,4 +1,4 @@
-//! `services`: the names that `allow` and `deny` take on this machine. It needs no node.
+//! `services`: lists the service names, such as `ssh`, that `allow` and `deny` accept on this machine, with their ports. It needs no node.
 
 use appliance_planner::ports::Ports;
 use appliance_resources::Message;
@@ -74,7 +74,7 @@ impl Row<'_> {
     }
 }
 
-/// Without `has_details`, the view has no sources, and only marks the names with notes.
+/// The table for a terminal. Without `has_details`, it has no sources, and only marks the names that have notes.
 fn view(screen: Screen, rows: &[Row<'_>], has_details: bool) -> Page {
     let mut page = Page::new(screen);
     let mut cells = Vec::new();

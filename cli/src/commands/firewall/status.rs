@@ -1,4 +1,5 @@
-//! `status`: asks a node what the hosts expose. `views` has the text for people, and `output::status` that for a pipe.
+//! `status`: shows the listening ports of one host and who can reach them, or a summary of several hosts. `port_status` handles
+//! `status PORT`, and `address_status` handles `status ADDRESS`. `views` has the text for people, and `output::status` that for a pipe.
 
 use appliance_analysis::exposure::HostExposure;
 use appliance_analysis::traffic::{Direction, Filter, Outcome};
@@ -47,7 +48,8 @@ async fn show(args: &Status, env: &mut Environment) -> Result<ExitStatus, Comman
     let request = ExposureRequest { all: args.all, ..ExposureRequest::of_hosts(&hosts) };
     let status = ask_with(&client, request, extra).await;
 
-    // A host can have an address or a word of ufw as its name, so the node is asked for that host first.
+    // The word may be an IP address, or come from `ufw status verbose`. These meanings apply only if the query has failed, because a host
+    // can have such a name.
     if let (Err(_), [word]) = (&status, &args.hosts[..]) {
         if let Ok(address) = word.parse() {
             address_status::print(env, &client, address, format).await?;
@@ -98,7 +100,8 @@ async fn show(args: &Status, env: &mut Environment) -> Result<ExitStatus, Comman
     Ok(ExitStatus::Success)
 }
 
-/// The status names the settings that NAT needs for IPv6. Their danger is a warning, because the text in a pipe must not change.
+/// Warns that enabling IPv6 forwarding, as the status advises for NAT, would forward other traffic too. This is a separate warning, because
+/// the text in a pipe must not change.
 fn warn_of_ipv6_settings(env: &mut Environment, host: &HostExposure) {
     let mut states = host.exposure.endpoints.iter().filter_map(|endpoint| endpoint.labels.get(FORWARD));
     let closes_forwarding = states.any(|state| state == "closed");
@@ -111,7 +114,7 @@ fn warn_of_ipv6_settings(env: &mut Environment, host: &HostExposure) {
     }
 }
 
-/// A viewer may not see the traffic, so a query that fails only leaves its part out.
+/// Counts the denied incoming packets for each port. The role `viewer` may not see traffic, so a failed query only leaves the counts out.
 async fn denied_packets(client: &Client, host: &HostExposure) -> DeniedPackets {
     let mut denied = DeniedPackets::new();
 

@@ -1,4 +1,4 @@
-//! Warns of ports that may be words of a text without quotes, as in `allow 5432/tcp --comment ticket 88`.
+//! Warns if a port may really belong to a text that lacks its quotes. For example, `allow 5432/tcp --comment ticket 88` also opens port 88.
 //!
 //! The shell has removed the quotes, so a text counts as quoted only if it is empty or has a blank.
 
@@ -33,7 +33,7 @@ pub(super) fn warn(
     }
 }
 
-/// Describes each text of one word that some of the `ports` follow directly.
+/// Returns a warning for each flag whose one-word text is directly followed by some of the `ports`.
 fn find(words: &[String], ports: &[String]) -> Vec<String> {
     let mut problems = Vec::new();
     let mut words = words.iter();

@@ -1,4 +1,5 @@
-//! `suggest`: prints the rules for the flows that hosts have seen, or tries them.
+//! `suggest`: proposes the rules that allow the traffic that some hosts have seen. It prints them as YAML, as commands or as a table. With
+//! `--enforce`, it starts a trial with them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -36,10 +37,10 @@ use crate::views::table::{cell, plain};
 use crate::views::words::{ago, duration, number};
 use crate::write::change::Change;
 
-/// The time to check the services.
+/// The default duration of the trial, in which the operator checks that the services still work.
 const TRIAL: Duration = Duration::from_secs(300);
 
-/// Hosts that a comment names.
+/// Upper limit for the hosts that the heading names.
 const COMMENT_HOSTS_MAX: usize = 10;
 
 pub(crate) async fn run(args: &Suggest, env: &mut Environment) -> Result<ExitStatus, CommandError> {
@@ -52,6 +53,7 @@ pub(crate) async fn run(args: &Suggest, env: &mut Environment) -> Result<ExitSta
         stored::list(&client, Kind::Tier).await?;
         to = Peers::host(stored::this_host(&client, "name the hosts with --to")?);
     }
+
     let selector = RemoteSource::calculate(&client, |source| to.host_selector(source)).await?;
     let selector = selector.ok_or("--to takes hosts, labels such as role=db, or `all`")?;
     let request = SuggestionRequest {
@@ -145,6 +147,7 @@ async fn enforce(
     start::run(env, flags, flags.confirm.unwrap_or(TRIAL), &Change::of_plan(plan)).await
 }
 
+/// One policy with all suggested rules. Its name is derived from `hosts`, the value of `--to`.
 fn policy(hosts: &str, selector: &str, suggestion: &Suggestion) -> GlobalNetworkPolicy {
     let rules = |rules: &[SuggestedRule]| rules.iter().map(|suggested| suggested.rule.clone()).collect();
     let spec = PolicySpec {
@@ -157,7 +160,7 @@ fn policy(hosts: &str, selector: &str, suggestion: &Suggestion) -> GlobalNetwork
         egress: rules(suggestion.egress.as_deref().unwrap_or_default()),
         ..PolicySpec::default()
     };
-    // Other hosts must not get the same name.
+    // Add a hash if the slug loses characters, so that two different values of `--to` never share a name.
     let name = if slug(hosts) == hosts.replace('=', "-") {
         slug(hosts)
     } else {

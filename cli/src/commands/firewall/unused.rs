@@ -1,4 +1,4 @@
-//! `unused`: the rules without a match.
+//! `unused`: lists the rules that no packet has matched during the time of `--since`, so that an operator can remove them.
 
 use appliance_analysis::words;
 use appliance_protocol::queries::rule_usage::{PolicyUsage, RuleMatches, RuleUsageRequest};
@@ -20,13 +20,14 @@ use crate::views::page::Page;
 use crate::views::screen::{Screen, Tone};
 use crate::views::table::{cell, plain};
 
-/// Hosts that a cell names.
+/// Upper limit for the unresponsive hosts that the column LAST MATCH names.
 const SILENT_HOSTS_MAX: usize = 3;
 
 pub(crate) async fn run(args: &Unused, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
     let seconds = u32::try_from(args.since.as_secs()).unwrap_or(u32::MAX);
 
+    // Read all pages. `unknown` has the hosts without data, each with the reason.
     let mut received = Vec::new();
     let unknown = loop {
         let request = RuleUsageRequest {

@@ -1,4 +1,5 @@
-//! Offers to close the published ports that the other firewall denies without effect.
+//! Lets `import` close the *bypassed* ports: those that the other firewall denies, but that are open anyway because a program such as
+//! Docker publishes them. For example, `docker run -p 5432:5432` bypasses `ufw deny 5432`.
 //!
 //! Clients may depend on such a port, so it stays open unless the user agrees.
 
@@ -10,7 +11,8 @@ use appliance_resources::command::{BatchSpec, RuleSpec};
 use crate::environment::Environment;
 use crate::exit::CommandError;
 
-/// The exact commands for a port need another translation of the whole firewall. Further ports get a plain `deny`.
+/// Upper limit for the ports whose warning has exact commands, because each needs another translation of the whole firewall. Further ports
+/// get a plain `deny`.
 const TRANSLATIONS_MAX: usize = 20;
 
 /// Returns the ports that the user wants to close.
@@ -51,7 +53,7 @@ fn finding(port: &BypassedPort) -> String {
     )
 }
 
-/// The difference to an import that closes the port. `None` if `allow` and `deny` cannot express it.
+/// The commands that turn this import into one that closes the port. `None` if `allow` and `deny` cannot express the difference.
 fn closing_commands(
     firewall: &Firewall,
     host: &Host,
@@ -76,7 +78,7 @@ fn closing_commands(
     (!commands.is_empty()).then_some(commands)
 }
 
-/// Takes back the rules that an import has only while it leaves some ports open.
+/// The `allow --remove` commands for the rules that are in the import `open`, but not in the import `closed`.
 pub(super) fn removals(open: &BatchSpec, closed: &BatchSpec) -> impl Iterator<Item = RuleSpec> {
     only_in(&open.allow, &closed.allow).map(|rule| RuleSpec { remove: true, ..without_comment(&rule) })
 }

@@ -1,4 +1,7 @@
-//! `import`: lets the importer translate another firewall, and sends the result as one `protect` with its rules.
+//! `import`: takes over the rules of another firewall, such as ufw. The crate `appliance_importer` translates them, and this command sends
+//! the result as one `protect` with its rules. It then prints the steps that switch the other firewall off.
+//!
+//! `system` gives the importer access to this host, `text` prints the result as commands, and `bypassed` handles published ports.
 
 mod bypassed;
 mod system;
@@ -65,7 +68,7 @@ pub(crate) async fn run(args: &Import, env: &mut Environment) -> Result<ExitStat
     Ok(exit)
 }
 
-/// Also returns the NAT rules that it has converted.
+/// Translates the firewall, shows the result, and stores or tries it. Also returns the NAT rules that were converted.
 async fn import(
     args: &Import,
     env: &mut Environment,
@@ -79,6 +82,7 @@ async fn import(
         None => stored::this_host(client, "name the hosts with --to")?,
     };
     let hosts = select(&to, &nodes)?;
+
     let before = exposure::ask(client, ExposureRequest::of_hosts(&hosts)).await?.hosts;
     let services = before.iter().flat_map(|host| &host.exposure.services);
     let udp_ports = services.filter(|service| service.protocol == UDP).map(|service| service.port).collect();
@@ -92,6 +96,7 @@ async fn import(
         Err(_) if args.commands => found_ssh_ports(client, &plain).await?,
         ports => ports?,
     };
+
     let has_other_host = hosts.iter().any(|name| !client.is_local() || client.node() != Some(name));
     let host = Host {
         to,
@@ -115,10 +120,11 @@ async fn import(
         return Ok((ExitStatus::Success, import.nat));
     }
     let preview = text::preview(&import, &hosts);
-    // An older node refuses these. It names the rules that stay in a warning.
+    // An older node refuses removals in an import. It names the rules that stay in a warning instead.
     if !client.has_older_node() {
         import.batch.allow.extend(removals);
     }
+
     let mut spec = ProtectSpec { hosts: plain.hosts, with: Some(import.batch), ..import.protect };
     if spec.ssh_ports.is_empty() {
         spec.ssh_ports = plain.ssh_ports;
@@ -127,7 +133,7 @@ async fn import(
     let mut command = Command::new(env, CommandSpec { protect: Some(spec), ..CommandSpec::default() })?;
     let planned = command.preview().await?.clone();
     let is_change = planned.changed == Some(true);
-    // This is what is left of a firewall after the switch.
+    // A firewall that filters nothing was probably switched off after an earlier import. Importing it would open a protected host.
     if is_change
         && !import.filters_incoming
         && let Some(closed) = before.iter().find(|host| !host.state().is_unprotected())
@@ -137,6 +143,7 @@ async fn import(
             closed.name
         ).into());
     }
+
     say(args, env, &preview);
     command.examine(env).await?;
     protect::show_preview(&args.change, args.yes, env, &mut command, &hosts, &planned).await?;
@@ -183,8 +190,8 @@ fn translate_with_choices(
     Ok((import, removals))
 }
 
-/// The node advises several smaller trials, but an import cannot be divided. The released error of `--json` is the refusal with
-/// other advice, and both sides take the replaced words from one constant.
+/// Replaces the advice in the refusal of a trial that is too large. The node suggests several smaller trials, but an import cannot be
+/// divided. The text for `--json` stays as released; the node and this function share the constant with the replaced words.
 fn too_large(refusal: &Message) -> Message {
     let advice = "that is too large for a trial, so check the result, and add --now";
     Message::default().either(
@@ -193,7 +200,8 @@ fn too_large(refusal: &Message) -> Message {
     )
 }
 
-/// The NAT rules whose commands this host has. The others must be saved, for example after an import with an earlier version.
+/// For `--steps`: the NAT rules of the other firewall that the cluster already stores for this host. The others must be saved to files, for
+/// example after an import with an earlier version.
 async fn imported_nat(
     env: &mut Environment,
     client: &Client,
@@ -285,7 +293,8 @@ async fn found_ssh_ports(client: &Client, plain: &ProtectSpec) -> Result<BTreeSe
     Ok(if ports.is_empty() { [SSH_PORT].into() } else { ports })
 }
 
-/// Saves the NAT rules that are not converted. Steps are only for a host that is protected, because they would open any other.
+/// Saves the NAT rules that are not converted, and returns the text on how to switch the other firewall off. Only a protected host gets
+/// these steps, because they would open any other host.
 async fn next_steps(
     args: &Import,
     client: &Client,
@@ -327,6 +336,7 @@ async fn next_steps(
         return Err("the steps would open this host, because it has no confirmed import, or a trial is open. If you have protected it with \
             rules of your own, add --yes".into());
     }
+
     for (path, content) in &switch.files {
         let written = fs::create_dir_all(&folder).and_then(|()| fs::write(path, content));
         written.map_err(|error| {
@@ -352,7 +362,7 @@ async fn next_steps(
     Ok(vec![Section::Gap, nat, steps])
 }
 
-/// With `-o` and `--commands`, standard output has only the result.
+/// Prints the sections. With `-o` or `--commands` they go to standard error, so that standard output has only the result.
 fn say(args: &Import, env: &mut Environment, sections: &[Section]) {
     if args.change.objects().is_some() || args.commands {
         return env.console.err(output::import::render(sections));
@@ -364,7 +374,7 @@ fn say(args: &Import, env: &mut Environment, sections: &[Section]) {
     env.console.print(printout);
 }
 
-/// An error quotes a line of the input.
+/// Replaces control characters by blanks, because an error can quote a line of the input.
 fn without_control_codes(error: String) -> String {
     error.replace(|letter: char| letter.is_control() && letter != '\n', " ")
 }

@@ -1,4 +1,4 @@
-//! The files and programs of this host, for the importer.
+//! Gives the importer access to the real files and programs of this host. The importer does no I/O itself, and calls the trait `System`.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, Write};
@@ -26,11 +26,11 @@ impl System for ThisHost {
     }
 
     fn run(&self, program: &str, arguments: &[&str], input: &str) -> io::Result<String> {
-        // A pipe would need a thread that writes while this one reads.
+        // Pass the input in a file. A pipe would need a second thread that writes while this one reads.
         let mut file = tempfile::tempfile()?;
         file.write_all(input.as_bytes())?;
         file.rewind()?;
-        // After `su`, the path lacks the folders of these programs.
+        // After `su`, `PATH` can lack the `sbin` folders, which hold the firewall programs.
         let path = format!(
             "{}:/usr/sbin:/sbin",
             std::env::var("PATH").unwrap_or_else(|_| "/usr/bin:/bin".to_owned())

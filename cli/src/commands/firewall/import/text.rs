@@ -1,4 +1,4 @@
-//! The result of an import, in the form of commands.
+//! Prints a translated firewall as our own commands: as the preview of `import`, and as a rules file for `import --commands`.
 
 use appliance_importer::{Import, ShellLine};
 use appliance_planner::rule_command::RuleCommand;
@@ -12,7 +12,7 @@ use crate::facts::import::{Item, Section};
 use crate::facts::rule_cells;
 use crate::output::printable;
 
-/// With more rules of one kind, the differences would be hard to find.
+/// Upper limit for the lines of one section. More would hide the list of differences at the end of the preview.
 const RULES_MAX: usize = 200;
 
 /// What the user sees before the change.
@@ -52,7 +52,7 @@ pub(super) fn preview(Import { protect, batch, differences, .. }: &Import, hosts
     ]
 }
 
-/// The lines for a rules file. The addresses of a list stand in its place, because the file must be complete.
+/// The lines for a rules file. Each list is replaced by its addresses, because the file must be complete.
 pub(super) fn rules_file(
     Import { protect, batch, differences, .. }: &Import,
     hosts: &[String],
@@ -121,6 +121,7 @@ fn protect_arguments(protect: &ProtectSpec, hosts: &[String]) -> Vec<String> {
     words
 }
 
+/// The preview line for a rule whose position matters, so that no `allow` or `deny` command can express it.
 fn ordered(rule: &Rule, direction: PolicyType) -> ShellLine {
     // The cells of a table do not name the source ports, so this line adds them itself.
     let mut from_any_port = rule.clone();

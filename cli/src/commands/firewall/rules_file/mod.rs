@@ -1,5 +1,8 @@
-//! `export` and `sync`. [`words`] splits a file as a shell would, and [`parse`] reads each line with the parser of the command line.
-//! The node plans the change, and says what differs.
+//! `export` prints the rules of the cluster as a *rules file*, which has one command such as `allow 443/tcp` in each line. `sync` makes the
+//! cluster match such a file.
+//!
+//! [`words`] splits a file as a shell would, and [`parse`] reads each line with the parser of the command line. The node plans the change,
+//! and says what differs.
 
 mod parse;
 mod words;
@@ -34,6 +37,7 @@ pub(crate) async fn sync(args: &SyncFile, env: &mut Environment) -> Result<ExitS
     let spec = SyncSpec { lines, check_ssh: !args.now && !is_trial, agreed: None };
     let mut command = Command::new(env, CommandSpec { sync: Some(spec), ..CommandSpec::default() })?;
     let planned = command.preview().await.map_err(|error| with_file(&name, error))?.clone();
+
     let is_change = planned.changed == Some(true);
     if args.change.objects().is_some() {
         env.console.err(text(&planned.difference));
@@ -61,7 +65,7 @@ pub(crate) async fn sync(args: &SyncFile, env: &mut Environment) -> Result<ExitS
         }
         return Ok(if args.check && is_change { ExitStatus::Differs } else { ExitStatus::Success });
     }
-    // A refusal comes before the question.
+    // Pass the gate first, so that nobody is asked about a change that would then be refused.
     let kind = WriteKind::Sync { narrows_ssh: narrows_ssh(&planned) };
     command.pass(env, kind, send::choice(&args.change, args.now)).await?;
     if !args.yes {
@@ -71,6 +75,8 @@ pub(crate) async fn sync(args: &SyncFile, env: &mut Environment) -> Result<ExitS
         }
         read_consent(env)?;
     }
+
+    // Tell the node which difference the user has agreed to.
     if let Some(spec) = &mut command.spec.sync {
         spec.agreed = Some(planned.difference);
     }
@@ -81,7 +87,7 @@ fn narrows_ssh(status: &CommandStatus) -> bool {
     status.warnings.iter().any(|warning| warning.reason == WarningReason::NarrowsSsh)
 }
 
-/// The node knows the number of a line, but not the file.
+/// Adds the name of the file to an error about a line. The node knows only the number of the line.
 fn with_file(name: &str, error: ClientError) -> CommandError {
     if let ClientError::Api(api) = &error
         && api.line.is_some()

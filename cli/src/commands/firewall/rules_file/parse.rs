@@ -1,4 +1,5 @@
-//! Reads the commands of a rules file with the parser of the command line.
+//! Parses a rules file for `sync`. Each line is a command such as `allow 443/tcp`, and is read with the same clap definitions as the
+//! command line.
 
 use std::path::{Path, PathBuf};
 
@@ -27,16 +28,16 @@ const FILE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// hosts nor repeated lines.
 const COMMANDS_MAX: usize = 2 * ENTRIES_MAX;
 
-/// The same for the networks in the files of all lists.
+/// Upper limit for the networks in all list files together, for the same reason.
 const ADDRESSES_MAX: usize = 2 * NETS_MAX;
 
-/// The bad lines that one run names.
+/// Upper limit for the invalid lines that the error names.
 const ERRORS_MAX: usize = 20;
 
 struct Parser<'a> {
-    /// Building it takes much longer than a line.
+    /// The clap parser. It is built once, because that takes much longer than parsing a line.
     commands: clap::Command,
-    /// Where the files of lists are.
+    /// The folder of the rules file, to which the paths of `-f` are relative.
     folder: &'a Path,
     services: Services,
 }
@@ -53,6 +54,7 @@ pub(super) fn read(env: &mut Environment, path: &Path) -> Result<(String, Vec<Sy
         folder: path.parent().unwrap_or(Path::new("")),
         services: Services::of_rules_file(),
     };
+
     let (mut lines, mut errors) = (Vec::new(), Vec::new());
     let mut addresses = 0;
     for Line { number, words, hint } in words::split(&text) {
@@ -82,6 +84,7 @@ pub(super) fn read(env: &mut Environment, path: &Path) -> Result<(String, Vec<Sy
             }
         }
     }
+
     if !errors.is_empty() {
         let more = errors.drain(ERRORS_MAX.min(errors.len())..).count();
         let more = if more == 0 { String::new() } else { format!("{more} more lines have errors; ") };
@@ -95,7 +98,7 @@ pub(super) fn read(env: &mut Environment, path: &Path) -> Result<(String, Vec<Sy
     Ok((name, lines))
 }
 
-/// Each line with `-f` has the content of its file.
+/// The number of addresses that a line carries, including those that `-f` has read from a file.
 fn count_addresses(line: &SyncLine) -> usize {
     let of_rules = line.allow.iter().chain(&line.deny).map(|rule| rule.addresses.iter().flatten().count());
     let of_blocks = line.block.iter().map(|block| block.addresses.len());
@@ -104,7 +107,8 @@ fn count_addresses(line: &SyncLine) -> usize {
 }
 
 impl Parser<'_> {
-    /// Only the node can refuse some of the values that lack a comma, so a line that is accepted here gets the advice as a warning.
+    /// Parses a line, and adds advice if values seem to lack a comma between them. If the line parses anyway, the advice is a warning,
+    /// because only the node can refuse some of these values.
     fn line_with_advice(
         &mut self,
         words: &[String],
@@ -120,7 +124,7 @@ impl Parser<'_> {
         line.map_err(|error| CommandError { message: correction.explain(error.message, ""), ..error })
     }
 
-    /// `place` names the file and the line for warnings.
+    /// Parses the words of one line. `place` names the file and the line for warnings.
     fn line(
         &mut self,
         words: &[String],
@@ -190,7 +194,7 @@ impl Parser<'_> {
         Ok(line)
     }
 
-    /// The file of a list is beside the rules file, wherever `sync` runs.
+    /// Makes the path of `-f` relative to the rules file, so that it does not depend on where `sync` runs.
     fn locate(&self, list: &mut ListFlags) -> Result<(), CommandError> {
         if list.filename == Some(PathBuf::from("-")) {
             return Err("a line cannot read standard input; name a file".into());
@@ -200,7 +204,8 @@ impl Parser<'_> {
     }
 }
 
-/// `--yes`, `--now` and `--wait` are harmless in a pasted line. These flags would make it mean something else than it says.
+/// Refuses the flags that would change the meaning of a line, such as `--dry-run`. `others` are further flags of this command, each with
+/// whether it is set. `--yes`, `--now` and `--wait` are accepted, because they are harmless in a pasted line.
 fn check_flags(change: &ChangeFlags, others: &[(&str, bool)]) -> Result<(), String> {
     let of_run = [
         ("--dry-run", change.dry_run.is_some()),

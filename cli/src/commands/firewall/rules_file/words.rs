@@ -7,11 +7,11 @@ use appliance_resources::text::lookalike;
 /// One command.
 #[derive(Debug, PartialEq)]
 pub(super) struct Line {
-    /// Where it begins. The first line is 1.
+    /// The number of the line in which the command begins, counted from 1.
     pub(super) number: u64,
-    /// Its words from the command on, or why it has none.
+    /// The words without a prefix such as `sudo appliance`, or why the line cannot be split.
     pub(super) words: Result<Vec<String>, String>,
-    /// A character that looks like another one, for the error of a command that cannot be read.
+    /// A hint about a character that only looks like an ASCII one. It is added to the error if the command cannot be parsed.
     pub(super) hint: Option<String>,
 }
 
@@ -49,7 +49,7 @@ struct Scanner {
 }
 
 impl Scanner {
-    /// Reads the next part of the command. A backslash at the end of a comment continues nothing.
+    /// Scans the next line of the command, and returns whether it ends in a comment. A backslash there does not continue the command.
     fn ends_in_comment(&mut self, text: &str) -> bool {
         for letter in text.chars() {
             let is_escaped = std::mem::take(&mut self.is_escaped);
@@ -67,6 +67,7 @@ impl Scanner {
     }
 }
 
+/// Splits one command, and drops the prefixes of a pasted line: `$`, `sudo`, `appliance` and `ctl`.
 fn words(line: &str) -> Result<Vec<String>, String> {
     let mut words = shlex::split(line).ok_or("a quote is not closed")?;
     let count = words.len();
