@@ -1,5 +1,7 @@
-//! A node, and the code that several commands share, do not know which command the user has typed. Their hints can therefore name a flag
-//! that this command lacks, and the console leaves those out.
+//! Lists for each command the flags that its error messages must not suggest.
+//!
+//! A message can end with a hint such as "use --now instead". It comes from a node or from shared code, which do not know the command that
+//! the user has typed. So `dispatch` gives this list to the console, which drops the hints about flags that the command lacks.
 
 use appliance_resources::message::Flag;
 

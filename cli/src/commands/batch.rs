@@ -1,4 +1,5 @@
-//! Runs a command for every resource of the input, prints each result (`-v`) and the summary, and waits (`--wait`).
+//! `create`, `apply`, `replace` and `validate`: handles each resource of the input, prints each result (`-v`) and the summary, and waits
+//! for the hosts (`--wait`). `delete` and `apply --prune` use the same `Batch`.
 //!
 //! The batch continues after an error, as in calicoctl. Only an unreachable node ends it. At a terminal over SSH, the accepted resources
 //! are written in one revision, because a part of them could lock the operator out.
@@ -30,7 +31,7 @@ use crate::write::writer::{
     WriteError, Writer, Written, check_before_transaction, check_create, check_offline,
 };
 
-/// Resources that the warning about a partial write names.
+/// Upper limit for the resources that the warning about a partial write names.
 const WRITTEN_NAMED_MAX: usize = 20;
 
 /// Runs `create`, `apply`, `replace` or `validate` for each resource of the input.
@@ -44,6 +45,7 @@ pub(crate) async fn run(
 ) -> Result<ExitStatus, CommandError> {
     let Some(manifests) = manifest::read(input, env)? else { return Ok(ExitStatus::Success) };
     let mut batch = Batch::new(verb, flags);
+
     if verb == Verb::Validate || flags.dry_run == Some(DryRun::Client) {
         for manifest in &manifests {
             let checked = if verb == Verb::Create { check_create(manifest) } else { Ok(()) };
@@ -53,6 +55,7 @@ pub(crate) async fn run(
         }
         return batch.finish(env, None).await;
     }
+
     if flags.atomic || trial.confirm.is_some() {
         if skip_exists {
             return Err("--skip-exists cannot be combined with --atomic and --confirm".into());
@@ -65,6 +68,7 @@ pub(crate) async fn run(
         return batch.commit(env, &client, &changes).await;
     }
     let client = env.client()?;
+
     let mut planned = Vec::new();
     let mut known = Forecast::default();
     for (position, manifest) in manifests.iter().enumerate() {
@@ -129,7 +133,7 @@ pub(super) enum Guarded {
     OneByOne(Checked),
 }
 
-/// The results up to now.
+/// Collects the result of each resource, for the summary.
 pub(crate) struct Batch<'a> {
     verb: Verb,
     flags: &'a WriteFlags,
@@ -138,11 +142,11 @@ pub(crate) struct Batch<'a> {
     revision: u64,
     /// The objects that this batch created or updated.
     written: Vec<ResourceKey>,
-    /// The lines with the positions of the errors. calicoctl's messages do not contain them.
+    /// The position in the input of each error, one per line. calicoctl's messages do not contain them.
     places: String,
     /// Each object that this batch has changed, with the effect.
     changed: Vec<String>,
-    /// What the check for a lock-out has assumed.
+    /// Which objects the lock-out check expected the node to refuse. If the results differ, that check was invalid.
     forecast: Option<Forecast>,
 }
 
@@ -160,8 +164,10 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// Checks the changes for a lock-out, and makes them together if the operator needs that.
-    /// `known` has the changes that `ctl` refuses, and `skips` is the flag `--skip-exists` or `--skip-not-exists`.
+    /// Passes the changes through the gate. They become a trial if they can lock the operator out, and one transaction at a terminal over
+    /// SSH. Otherwise the caller gets the permit to write them one by one.
+    ///
+    /// `known` has the changes that `ctl` itself refuses, and `skips` is the flag `--skip-exists` or `--skip-not-exists`.
     pub(super) async fn guard(
         &mut self,
         env: &mut Environment,
@@ -347,7 +353,8 @@ impl<'a> Batch<'a> {
         Ok(if summary.failed { ExitStatus::Failure } else { ExitStatus::Success })
     }
 
-    /// The next object can lock the operator out if it needs the refused one, so this warning cannot wait for the summary.
+    /// Warns at once if an object is refused that the lock-out check has counted on. The next object can lock the operator out if it needs
+    /// the refused one, so this warning cannot wait for the summary.
     fn warn_of_unforeseen_refusal(&self, env: &mut Environment) {
         if let Some(forecast) = &self.forecast
             && !forecast.refused.contains_key(&self.results.len())
@@ -357,7 +364,8 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// Names what was written, which calicoctl's summary does not. `is_unchecked` is whether the check has assumed other objects.
+    /// Warns which objects were written before a failure, which calicoctl's summary does not say. `is_unchecked` adds a warning that the
+    /// lock-out check has assumed another set of objects.
     fn warn_of_partial_write(&self, env: &mut Environment, is_unchecked: bool) {
         if self.changed.is_empty() || self.flags.dry_run.is_some() {
             return;
@@ -379,7 +387,8 @@ impl<'a> Batch<'a> {
     }
 }
 
-/// Reads which changes will be skipped. A dry run names only the first ones, so a long file would need many dry runs.
+/// Adds to `known` the changes that will be skipped, by reading each object. A dry run names only the first refusals, so a long file would
+/// need many dry runs.
 async fn add_skipped(client: &Client, changes: &[Change], known: &mut Forecast) -> Result<(), ClientError> {
     for (position, change) in changes.iter().enumerate() {
         if can_skip(client, change).await? {
@@ -391,7 +400,7 @@ async fn add_skipped(client: &Client, changes: &[Change], known: &mut Forecast) 
     Ok(())
 }
 
-/// A trial has all changes that are not skipped, so one refusal stops it.
+/// The changes for a trial: all that are not skipped. A trial is atomic, so any other refusal is an error.
 async fn for_trial(
     client: &Client,
     changes: &[Change],

@@ -16,7 +16,7 @@ use crate::object;
 use crate::output::table::Table;
 use crate::response::decode;
 
-/// Earlier versions that are compared. Lines that are older have no author.
+/// Upper limit for the versions that are compared. Older lines are shown without an author.
 const VERSIONS_MAX: usize = 200;
 
 /// A version of the object, and the revision that wrote it. The first version can be older than the history.
@@ -31,7 +31,8 @@ pub(crate) async fn run(args: &Blame, env: &mut Environment) -> Result<ExitStatu
     };
     let client = env.client()?;
     let failed = |error| CommandError::from(cause("get", &target, &error));
-    // The version before those that were found. Null if they begin with the creation.
+
+    // Walk back through the history. `older` is the version before those found so far, and null once the creation is reached.
     let mut older = client.get(&object_path(&target)).await.map_err(failed)?;
     let mut versions = Vec::new();
     let mut revisions = Revisions::new(&client, &Subject::Object(target.clone()));
@@ -46,7 +47,7 @@ pub(crate) async fn run(args: &Blame, env: &mut Environment) -> Result<ExitStatu
             continue;
         };
         let (before, after) = (Value::from(change.before), Value::from(change.after));
-        // The history does not keep all versions of large objects.
+        // Stop at a gap, because the history does not keep all versions of large objects.
         let follows = if versions.is_empty() { !after.is_null() } else { after == older };
         if !follows || before.is_null() && change.operation != ChangeOperation::Created {
             break;
@@ -54,6 +55,7 @@ pub(crate) async fn run(args: &Blame, env: &mut Environment) -> Result<ExitStatu
         versions.push(Version { object: after, revision: Some(whole) });
         older = before;
     }
+
     if !older.is_null() {
         versions.push(Version { object: older, revision: None });
     }
@@ -69,6 +71,8 @@ fn is_change_of(change: &ObjectChange, target: &ResourceKey) -> bool {
 /// The lines of the last version, with the revision that wrote each of them.
 fn table(versions: &[Version]) -> Table {
     let lines = |version: &Version| yaml::write(&object::without_volatile_fields(version.object.clone()));
+
+    // Replay the versions from the oldest on. `writers` has, for each line of `before`, the version that wrote it.
     let mut before = String::new();
     let mut writers: Vec<&Version> = Vec::new();
     for version in versions {
@@ -86,6 +90,7 @@ fn table(versions: &[Version]) -> Table {
         writers = next;
         before = after;
     }
+
     let row = |(line, version): (&str, &&Version)| {
         let name = version.revision.as_ref().map_or("older", |revision| &revision.metadata.name);
         let RevisionSpec { time, author, reason, .. } = version.revision.clone().unwrap_or_default().spec;

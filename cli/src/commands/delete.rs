@@ -95,6 +95,7 @@ async fn delete_selected(args: &Delete, env: &mut Environment) -> Result<ExitSta
     let labels = args.labels.requirements();
     let list = client.get(&with_query(&path, &[("labelSelector", labels.as_deref())])).await?;
     let deletions: Vec<Deletion> = object::items(&list).iter().map(|item| listed(kind, item)).collect();
+
     for deletion in &deletions {
         env.console.out(&format!("{}\n", deletion.target));
     }
@@ -137,6 +138,7 @@ async fn delete_all(
         }
         return start::run_yaml(env, &args.trial, duration, &changes).await;
     }
+
     let mut batch = Batch::new(Verb::Delete, &args.write);
     if let Some(client) = client
         && args.write.atomic
@@ -147,6 +149,7 @@ async fn delete_all(
         return batch.commit(env, client, &changes).await;
     }
 
+    // The client and its permit. A client dry run has neither.
     let mut node = None;
     if let Some(client) = client {
         match batch.guard(env, client, &changes, forbidden(deletions), args.skip_not_exists).await? {

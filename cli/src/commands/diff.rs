@@ -23,7 +23,7 @@ use crate::write::change::Change;
 use crate::write::plan::PlanRequest;
 use crate::write::writer::check_name;
 
-/// After this time, the difference is still correct but may be longer than necessary.
+/// Time limit for the diff algorithm. After it, the difference is still correct but may be longer than necessary.
 pub(crate) const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(args: &Diff, env: &mut Environment) -> Result<ExitStatus, CommandError> {
@@ -49,6 +49,8 @@ async fn between_revisions(
         }
     };
     let mut status = ExitStatus::Success;
+
+    // Whether the history has expired for a kind that is no policy. Policy is kept for longer.
     let mut only_policy = false;
     for kind in Kind::ALL.iter().copied().filter(|kind| kind.is_stored() && *kind != Kind::Trial) {
         let texts = async |revision: u64| -> Result<BTreeMap<ResourceKey, String>, ClientError> {
@@ -83,6 +85,7 @@ async fn between_revisions(
     Ok(status)
 }
 
+/// Compares the input with the stored objects, including those that `--prune` would delete.
 async fn with_manifests(args: &Diff, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let labels = prune::labels(&args.prune)?;
     let Some(manifests) = manifest::read(&args.input, env)? else { return Ok(ExitStatus::Success) };
@@ -117,6 +120,7 @@ async fn with_manifests(args: &Diff, env: &mut Environment) -> Result<ExitStatus
             }
         }
     }
+
     let surplus = match &labels {
         Some(labels) => prune::find(env, &client, &args.input, labels, &manifests).await?,
         None => Vec::new(),
@@ -131,6 +135,7 @@ async fn with_manifests(args: &Diff, env: &mut Environment) -> Result<ExitStatus
             status = ExitStatus::Differs;
         }
     }
+
     if args.impact {
         let written =
             manifests.iter().map(|one| Change::new("apply", one.target.clone(), one.object.clone()));

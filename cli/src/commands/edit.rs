@@ -43,9 +43,12 @@ pub(crate) async fn run(args: &Edit, env: &mut Environment) -> Result<ExitStatus
         if args.trial.confirm.is_some() { start::checked_client(env, &args.trial)? } else { env.client()? };
     let stored = client.get(&object_path(&target)).await;
     let stored = stored.map_err(|error| own_cause("edit", &target, &error))?;
+
     let mut text = editable(stored.clone());
     let file = tempfile::Builder::new().prefix("appliance-").suffix(".yaml").tempfile();
     let file = file.map_err(|error| format!("cannot create a file for the editor: {error}"))?;
+
+    // Each round opens the editor. `refusal` is the error of the previous round.
     let mut refusal = Message::default();
     loop {
         let edited = edit(&env.editor, file.path(), &refusal.to_string(), &text)?;
@@ -89,6 +92,7 @@ pub(crate) async fn run(args: &Edit, env: &mut Environment) -> Result<ExitStatus
             }
             (Err(error), _) => Err(WriteError::Refused(error.into())),
         };
+
         match result {
             Ok(_) => {
                 client.outcome().record().way_back = Some(WayBack::Undo);
@@ -148,12 +152,13 @@ fn parse(text: &str, target: &ResourceKey, console: &mut Console) -> Result<Valu
         return Err(format!("kind, name and namespace cannot be changed: this is {target}"));
     }
     warnings.iter().for_each(|warning| console.warn(format!("{target}: {warning}")));
-    // The node finds the empty conditions too.
+    // The node warns of the same fields, so suppress its copies.
     console.warnings().ignore(warnings.iter().map(|warning| format!("{target}: {warning}")));
     Ok(object)
 }
 
-/// The message about a refused text. Its line numbers are those of the file in which the message is above the text.
+/// The message about a refused text. The editor shows the message above the text, which shifts the line numbers. So the message is built
+/// twice: once to count its lines, and once with the shifted numbers.
 fn describe(refusal: &Refusal, text: &str, target: &ResourceKey, path: &Path) -> Message {
     let below = |lines: usize| {
         match yaml::document(&format!("{}{text}", "\n".repeat(lines))) {
@@ -173,6 +178,7 @@ format!("{}\n  {}", refusal.text.to_string().trim_end(), origin.places(refusal))
     below(HEADER.lines().count() + below(0).to_string().lines().count())
 }
 
+/// Keeps the edited file, and adds its path to the error.
 fn unsaved(error: CommandError, file: NamedTempFile) -> CommandError {
     let place = keep(file).map(|place| format!("; {place}")).unwrap_or_default();
     error.then(format!("\nthe object was not changed{place}"))

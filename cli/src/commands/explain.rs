@@ -1,4 +1,4 @@
-//! `explain`: describes a kind or one of its fields. It needs no node.
+//! `explain`: describes a kind or one of its fields, as `kubectl explain` does. It reads the built-in OpenAPI schemas, and needs no node.
 
 use appliance_resources::Kind;
 use serde_json::Value;
@@ -10,7 +10,7 @@ use crate::exit::{CommandError, ExitStatus};
 use crate::field_names;
 use crate::output::wrapped_text::wrap;
 
-/// Columns of a description, with its indentation.
+/// The width to which a description is wrapped, including its indentation.
 const COLUMNS: usize = 100;
 
 pub(crate) fn run(args: &Explain, env: &mut Environment) -> Result<ExitStatus, CommandError> {

@@ -32,6 +32,7 @@ enum Since {
     Time(OffsetDateTime),
 }
 
+/// How a revision relates to `--since`.
 enum Age {
     Wanted,
     Older,
@@ -51,7 +52,7 @@ pub(crate) async fn run(args: &History, env: &mut Environment) -> Result<ExitSta
     let host = find_host(&args.words, env).await?;
     let subject = match &args.words[..] {
         _ if host.is_some() => Subject::Edits,
-        // Programs that read the history get all of it.
+        // A table hides the bans. Other formats are for programs, which get the whole history.
         [] if is_table => Subject::Edits,
         [word] if word == "bans" => Subject::Bans(None),
         [word] if word.parse::<IpAddr>().is_ok() => Subject::Bans(word.parse().ok()),
@@ -65,7 +66,7 @@ pub(crate) async fn run(args: &History, env: &mut Environment) -> Result<ExitSta
     let client = env.client()?;
     let (mut history, mut revisions) = (Revisions::new(&client, &subject), Vec::new());
 
-    // Whoever names a kind has written YAML, and wants to see the objects.
+    // The view shows commands. A user who names a kind works with YAML, and gets the table of objects instead.
     let has_view = is_table && matches!(subject, Subject::Edits | Subject::Bans(_));
     let is_view = has_view && env.console.will_show_view(OutputFormat::Table);
     let hides_bookkeeping =
@@ -74,6 +75,8 @@ pub(crate) async fn run(args: &History, env: &mut Environment) -> Result<ExitSta
     history.is_stale = args.stale;
     history.host = host;
     history.search.clone_from(&args.search);
+
+    // Read one revision more than the limit, to learn whether there are older ones.
     while revisions.len() <= limit
         && let Some(object) = history.next().await.map_err(|error| error.advising_stale("history"))?
     {
@@ -84,7 +87,7 @@ pub(crate) async fn run(args: &History, env: &mut Environment) -> Result<ExitSta
             Some(Age::Wanted) | None => {}
         }
         let spec = &revision.spec;
-        // `history trial` has them.
+        // Hide the revisions that only start or revert a trial. `history trial` lists them.
         let is_hidden = spec.is_only_trial() && matches!(subject, Subject::All | Subject::Edits);
         let is_hidden = is_hidden || (hides_bookkeeping && views::history::is_bookkeeping(spec));
         if !is_hidden && args.author.as_ref().is_none_or(|name| *name == spec.author || *name == spec.person)
@@ -181,7 +184,8 @@ async fn find_host(words: &[String], env: &mut Environment) -> Result<Option<Str
     Err(Message::default().either(as_kind.to_string(), for_people).into())
 }
 
-/// A node up to 0.5.0 marks a join only by the text of its action, and without the mark the view would hide it.
+/// Decodes a revision, and sets `is_join` for a node up to 0.5.0. Such a node marks a join only by the text of its action, and the view
+/// would hide an unmarked one.
 fn read_revision(object: &Value) -> Revision {
     let mut revision: Revision = decode(object).unwrap_or_default();
     revision.spec.is_join |= revision.spec.action.starts_with("joined as member");
@@ -211,7 +215,7 @@ impl Since {
     }
 }
 
-/// A revision has one row for each of its commands.
+/// The table for `--commands`, with one row for each command of a revision.
 fn table_of_commands(revisions: &[Value]) -> String {
     let mut rows = Vec::new();
     for Revision { metadata, spec } in revisions.iter().filter_map(|object| decode(object).ok()) {

@@ -41,7 +41,7 @@ struct Request<'a> {
 
 /// One object, as it is stored and with the new labels.
 struct Labelled {
-    /// How messages call it.
+    /// The name of the object in messages, such as `node web1`.
     what: String,
     name: String,
     stored: Value,
@@ -106,6 +106,7 @@ pub(crate) async fn run(args: &Label, env: &mut Environment) -> Result<ExitStatu
 }
 
 impl<'a> Request<'a> {
+    /// Reads either form: `KIND NAME… LABEL…` as in calicoctl, or `HOST… LABEL…`.
     async fn parse(args: &'a Label, env: &mut Environment) -> Result<Request<'a>, CommandError> {
         let words = &args.words[..];
         let too_few = || {
@@ -158,7 +159,8 @@ impl<'a> Request<'a> {
         Ok(Request { kind: Kind::Node, kind_word: None, names, labels: labels.collect::<Result<_, _>>()? })
     }
 
-    /// A trial cannot change a Node, but its labels follow those of its endpoint.
+    /// Reads one object and applies the labels to a copy. A trial cannot change a Node, so with `is_trial` this labels the endpoint of the
+    /// host instead, whose labels the Node follows.
     async fn read(
         &self,
         client: &Client,
@@ -253,7 +255,8 @@ impl LabelChange<'_> {
     }
 }
 
-/// Copies a label that a Node has already to its protection, where an operator may have changed it. Returns the revision.
+/// Copies a label that a Node already has to the HostEndpoint that `protect` has created, where an operator may have changed it. Returns
+/// the revision, or 0 if there is no such endpoint or the label does not fit it.
 async fn label_protection(
     client: &Client,
     checked: &Checked,

@@ -1,4 +1,5 @@
-//! The past of the data: the revision that a text means, and the objects at a revision.
+//! Reads the history, for `history`, `rollback`, `blame`, `diff` and `get --at`: finds the revision that an argument such as `4711` or `2h`
+//! means, pages through the revisions, and reads objects as they were at a revision.
 
 use std::net::IpAddr;
 
@@ -17,8 +18,9 @@ use crate::exit::CommandError;
 use crate::object::{self, text};
 use crate::response::decode;
 
-/// Revisions in one request.
+/// The number of revisions in one request.
 const PAGE_REVISIONS: usize = 250;
+/// The smaller page for revisions with their commands, for which the node must read their objects.
 const PAGE_WITH_COMMANDS: usize = 25;
 
 /// Finds the revision for a number, a time, or a duration before now. A time means the last revision that was made until then.
@@ -43,7 +45,7 @@ pub(crate) async fn find_revision(
     Ok(number)
 }
 
-/// Only the short form of a number needs a request.
+/// Resolves a change number to a revision. Only the short form, such as `..990007`, needs a request.
 pub(crate) async fn revision_of(client: &Client, number: ChangeNumber) -> Result<u64, CommandError> {
     let digits = match number {
         ChangeNumber::Full(revision) => return Ok(revision),
@@ -76,7 +78,7 @@ pub(crate) fn parse_time(text: &str, now: OffsetDateTime) -> Result<OffsetDateTi
 /// The objects whose changes are wanted.
 pub(crate) enum Subject {
     All,
-    /// All but bans.
+    /// All changes except bans, which are the blocks that programs such as fail2ban add.
     Edits,
     /// The bans of one address, or all.
     Bans(Option<IpAddr>),
@@ -88,6 +90,7 @@ pub(crate) enum Subject {
 pub(crate) struct Revisions<'a> {
     client: &'a Client,
     field_selector: Option<String>,
+    /// The query parameter `bans`: `none`, `only`, or an address.
     bans: Option<String>,
     /// Whether each revision has its commands. For these, the node reads its objects.
     pub(crate) with_commands: bool,

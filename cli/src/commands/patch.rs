@@ -38,7 +38,7 @@ pub(crate) async fn run(args: &Patch, env: &mut Environment) -> Result<ExitStatu
         format!("hit error: performing {} patch: invalid JSON document: {error}", patch_name(args.patch_type))
     })?;
 
-    // A null deletes its field, so only the patch itself shows it.
+    // Look for empty conditions in the patch itself. A null deletes its field, so the patched object would not show it.
     let warnings = env.console.warnings();
     warnings.add(empty_conditions::find(kind, &patch).iter().map(|warning| format!("{target}: {warning}")));
 
@@ -57,6 +57,7 @@ pub(crate) async fn run(args: &Patch, env: &mut Environment) -> Result<ExitStatu
         let change = replacement(&client, &target, &change).await?;
         return start::run_yaml(env, &args.trial, duration, &[change]).await;
     }
+
     let mut revision = 0;
     if args.write.dry_run == Some(DryRun::Client) {
         let stored = client.get(&object_path(&target)).await;
@@ -79,6 +80,7 @@ pub(crate) async fn run(args: &Patch, env: &mut Environment) -> Result<ExitStatu
             Err(WriteError::Unreachable(error)) => return Err(error.into()),
         };
     }
+
     let suffix = dry_run_suffix(args.write.dry_run);
     env.console.out(&format!("Successfully patched 1 '{}' resource{suffix}\n", kind.name()));
     wait::until_enforced(&client, &args.write, revision, &[target]).await?;
@@ -110,7 +112,7 @@ fn keep_untouched(normalized: &mut Value, typed: &Value, stored: &Value) {
                 }
             }
         }
-        // Only rules and the like: a list of networks is long, and may have lost repeated items.
+        // Descend only into lists of objects, such as rules. A list of networks is long, and normalising may have removed its duplicates.
         Value::Array(items) if items.iter().all(Value::is_object) => {
             let stored = stored.as_array().map_or(&[][..], Vec::as_slice);
             for (index, (item, typed)) in

@@ -1,4 +1,5 @@
-//! `--prune`: makes the objects with some labels equal to the input, for policy that is kept in git.
+//! `apply --prune -l LABELS`: applies the input, and deletes the stored objects that have these labels but are not in the input. This is
+//! for policy that is kept in git. `diff --prune` shows the same deletions.
 
 use std::collections::BTreeSet;
 
@@ -19,10 +20,10 @@ use crate::output::first_names;
 use crate::output::summary::Verb;
 use crate::write::change::Change;
 
-/// These belong to the cluster, whatever their labels are. The endpoints of a Node would be deleted with it.
+/// The kinds that are never pruned, because they belong to the cluster. Deleting a Node would also delete its endpoints.
 const KEPT: [Kind; 3] = [Kind::Node, Kind::ClusterInformation, Kind::Trial];
 
-/// Endpoints that a refusal names.
+/// Upper limit for the endpoints that a refusal names.
 const REFUSAL_ENDPOINTS_MAX: usize = 10;
 
 /// The label selector. `None` without `--prune`.
@@ -38,7 +39,7 @@ pub(crate) fn labels(flags: &PruneFlags) -> Result<Option<String>, CommandError>
     }
 }
 
-/// Whether a selector is false for an object without labels. Others would also select what the input has never had.
+/// Whether a selector requires some label. Any other selector, such as `a!=b`, would also match objects that never came from the input.
 fn requires_label(labels: &str) -> bool {
     // The values in parentheses have commas too.
     let outside: String = labels.split(['(', ')']).step_by(2).collect();
@@ -67,6 +68,7 @@ pub(crate) async fn apply(
             .for_each(|(target, _)| env.console.out(&format!("{target} is deleted if you confirm\n")));
         return start::run_yaml(env, trial, duration, &changes).await;
     }
+
     let is_endpoint =
         |target: &&ResourceKey| matches!(target.kind, Kind::HostEndpoint | Kind::WorkloadEndpoint);
     let endpoints: Vec<String> =
@@ -105,13 +107,15 @@ pub(super) async fn find(
             ));
         }
     }
+
     let mut wanted: BTreeSet<ResourceKey> =
         manifests.iter().map(|manifest| manifest.target.clone()).collect();
     // The endpoint of a protected host has the labels of its Node.
     let nodes = manifests.iter().filter(|manifest| manifest.target.kind == Kind::Node);
     wanted.extend(nodes.map(|node| protection::endpoint_key(&node.target.name)));
-    // `deny -o yaml` prints this tier, and other commands use it too.
+    // Keep these tiers: they can come from the output of `deny -o yaml`, but other commands use them too.
     wanted.extend([DENY_TIER, FORWARD_TIER].map(|name| ResourceKey::global(Kind::Tier, name)));
+
     let mut surplus = Vec::new();
     for kind in Kind::ALL.iter().copied().filter(|kind| kind.is_stored() && !KEPT.contains(kind)) {
         let path = collection_path(kind, input.namespace.as_deref().filter(|_| kind.namespaced()));

@@ -1,4 +1,4 @@
-//! `--watch` of a view: shows it again and again, until the user ends the command.
+//! `status --watch`: runs a view again and again until the user ends the command. A terminal is redrawn in place, as with watch(1).
 
 use std::time::{Duration, Instant};
 
@@ -10,13 +10,14 @@ use crate::views::screen::Tone;
 
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 
-/// The pause is also this many times as long as the last round, so that a forgotten watch of a large fleet keeps no processor busy.
+/// The pause is at least this many times as long as the last round, so that a forgotten watch of a large fleet keeps no processor busy.
 const PAUSE_PER_WORK: u32 = 4;
 
 /// The lines below the view: an empty one, the time, and the one with the cursor.
 const FOOTER_ROWS: usize = 3;
 
-/// Only an error of the first round ends the watch. A later one takes the place of the view, because the node may only be restarting.
+/// Calls `view` in a loop. An error before the first success ends the watch. A later error is shown in place of the view, because the node
+/// may only be restarting.
 pub(super) async fn run(
     env: &mut Environment,
     mut view: impl AsyncFnMut(&mut Environment) -> Result<ExitStatus, CommandError>,
@@ -51,7 +52,7 @@ pub(super) async fn run(
     Ok(ExitStatus::Success)
 }
 
-/// The time in the last line shows the user when the picture has become old.
+/// Draws the collected frame, cut to the height of the window. The time in the last line lets the user notice a stale picture.
 fn draw(env: &mut Environment, rows: usize) {
     let frame = env.console.take_frame();
     let room = rows.saturating_sub(FOOTER_ROWS);

@@ -26,13 +26,13 @@ use crate::views::plan::PlanView;
 use crate::views::words::since;
 use crate::write::gate::{self, Choice, Passage, Session, WriteKind};
 
-/// How the names of the nodes begin as authors.
+/// The prefix of the author of a change that a node has made by itself.
 const SYSTEM: &str = "system:";
 
 /// The duration of the trial without `--confirm`.
 const TRIAL: Duration = Duration::from_secs(60);
 
-/// How a change is printed. Scripts read the objects that `rollback` names.
+/// How a change is printed: `undo` shows commands, and `rollback` names objects, because scripts read them.
 #[derive(Clone, Copy, PartialEq)]
 enum Shown {
     Objects,
@@ -70,6 +70,7 @@ async fn last_change(
     let mut history = Revisions::new(client, &Subject::Edits);
     history.first_page = Some(1);
 
+    // The newest administrative action, such as a join, that comes after the change. `undo` cannot take it back.
     let mut later_action = None;
     while let Some(revision) = history.next().await? {
         let Revision { metadata, spec } = decode(&revision)?;
@@ -97,7 +98,8 @@ async fn last_change(
     Err("the history has no change of rules that a user has made".into())
 }
 
-/// After a join or a removal, a person probably means that action, and not the older change that `undo` would take back at once.
+/// Stops a plain `undo` at a terminal if an action such as a join is newer than the last change of rules, and only warns otherwise. A
+/// person probably means that action, and not the older change that `undo` would take back at once.
 fn check_skipped_action(
     env: &mut Environment,
     client: &Client,
@@ -120,6 +122,7 @@ fn check_skipped_action(
     .ctl(format!("undo {change}")))
 }
 
+/// Runs a rollback or an undo: as a dry run, as a trial, or at once.
 async fn restore(
     spec: RollbackSpec,
     flags: &RestoreFlags,
@@ -139,7 +142,7 @@ async fn restore(
         );
     }
 
-    // An older node does not know that the change is a rollback.
+    // Send a reason, because an older node does not know that the change is a rollback.
     env.default_reason(rollback::reason(revision, undo));
     let spec = CommandSpec { rollback: Some(spec), show_objects: flags.impact, ..CommandSpec::default() };
     let mut command = Command::new(env, spec)?;

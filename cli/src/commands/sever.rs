@@ -1,4 +1,5 @@
-//! `sever` and `--sever`: all nodes end the open connections that the stored policy denies.
+//! `sever` and `--sever`: make all nodes end the open connections that the stored policy denies. Without this, a new rule applies only to
+//! new connections.
 
 use appliance_protocol::queries::impact::{SeverRequest, SeverStatus};
 

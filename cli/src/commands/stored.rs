@@ -1,4 +1,4 @@
-//! Reads the stored objects that the commands build on.
+//! Request helpers that several commands share: they read stored objects as typed resources, and send queries that involve other hosts.
 
 use appliance_protocol::request::{Query, Request};
 use appliance_resources::nat::NatPolicies;
@@ -11,7 +11,7 @@ use crate::client::api_path::{collection_path, object_path};
 use crate::error::ClientError;
 use crate::exit::CommandError;
 
-/// `None` if the object does not exist.
+/// Reads one object. `None` if it does not exist.
 pub(super) async fn find(client: &Client, key: &ResourceKey) -> Result<Option<AnyResource>, CommandError> {
     match client.get(&object_path(key)).await {
         Err(error) if error.is_not_found(key) => Ok(None),
@@ -30,7 +30,7 @@ pub(super) fn items(kind: Kind, mut list: Value) -> Result<Vec<AnyResource>, Com
     items.into_iter().map(|item| decode(kind, item)).collect()
 }
 
-/// Asks a query for which the node waits for other hosts, and shows that wait.
+/// Sends a query for which the node asks other hosts, and shows a progress indicator meanwhile.
 pub(super) async fn query<R: Request<Class = Query>>(
     client: &Client,
     request: &R,
@@ -49,7 +49,8 @@ fn query_error(error: ClientError) -> CommandError {
     }
 }
 
-/// The name of the local node, after any request. With a kubeconfig, the user does not choose which node answers.
+/// The name of the local node, which the client knows after any request. With a kubeconfig this fails with `remedy`, because the user does
+/// not choose which node answers.
 pub(super) fn this_host(client: &Client, remedy: &str) -> Result<String, CommandError> {
     let name = client.node().filter(|_| client.is_local());
     Ok(name.ok_or_else(|| format!("this command does not use the socket of a host, so {remedy}"))?.to_owned())

@@ -1,4 +1,5 @@
-//! `test`: runs the cases of PolicyTests. With `-f`, the files are the whole cluster, and no node is needed.
+//! `test`: runs the cases of PolicyTests, the stored assertions about which connections the policy allows and denies. With `-f`, the files
+//! stand for the whole cluster, and no node is needed.
 
 use std::collections::BTreeMap;
 
@@ -38,6 +39,7 @@ pub(crate) async fn run(args: &Test, env: &mut Environment) -> Result<ExitStatus
     Ok(if cases.iter().all(|case| case.passed) { ExitStatus::Success } else { ExitStatus::TestFailed })
 }
 
+/// Evaluates the tests in the manifests against the other objects in them.
 fn in_files(manifests: &[Manifest], now: Time) -> Result<Vec<CaseReport>, CommandError> {
     let (mut objects, mut sources) = (Vec::new(), BTreeMap::new());
     for manifest in manifests {

@@ -158,7 +158,7 @@ pub(crate) async fn pairs(
     Ok(ends[0].iter().flat_map(|from| ends[1].iter().map(move |to| (from.clone(), to.clone()))).collect())
 }
 
-/// The JSON for scripts has only its released fields.
+/// Removes the field `lagging`, which only the printers need. The JSON for scripts keeps the fields of earlier releases.
 fn omit_lagging(status: &mut Value) {
     if let Some(fields) = status.as_object_mut() {
         fields.retain(|name, _| name != "lagging");
@@ -172,7 +172,8 @@ fn print(args: &Trace, env: &mut Environment, status: &TraceStatus, heading: Str
     let service = question.map(|question| (question.message.protocol, question.message.port));
     let asked = Asked { from, to, service, each_rule: args.rules };
 
-    // A script often traces just after its change, or at a node that only serves as a test.
+    // Do not warn of hosts that are merely behind, unknown or disabled. A script often traces just after its change, or at a node that only
+    // serves as a test.
     let mut lagging = status.lagging.clone();
     lagging.retain(|host| !matches!(host.cause, LagCause::Behind | LagCause::Unknown | LagCause::Disabled));
 
@@ -188,12 +189,13 @@ fn print(args: &Trace, env: &mut Environment, status: &TraceStatus, heading: Str
     }
 }
 
-/// The text in a pipe has only the verdict of the firewall, so these become warnings.
+/// The remarks about other reasons why the connection can fail. They become warnings, because the text in a pipe has only the verdict of
+/// the firewall.
 fn obstacles(remarks: &[Remark]) -> impl Iterator<Item = String> {
     remarks.iter().filter(|remark| remark.kind.is_obstacle()).map(|remark| printable(&remark.text))
 }
 
-/// The question without its two ends.
+/// Builds the request from the flags. The caller fills in the client and the server.
 fn request(args: &Trace, env: &mut Environment) -> Result<TraceRequest, CommandError> {
     // The view for people needs the command of each rule.
     let is_view = env.console.will_show_view(args.output.into()) && !args.live;
@@ -226,7 +228,7 @@ fn request(args: &Trace, env: &mut Environment) -> Result<TraceRequest, CommandE
     Ok(request)
 }
 
-/// The node names a field of the request. Here, it is an option or an argument.
+/// Rewords an error about a field of the request, so that it names the option or the argument that the user has typed.
 fn explain(args: &Trace, error: ClientError) -> CommandError {
     let ClientError::Api(refusal) = &error else { return error.into() };
     let Some(field) = refusal.field.strip_prefix("spec.") else { return error.into() };

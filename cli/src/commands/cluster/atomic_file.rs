@@ -1,4 +1,4 @@
-//! A file that appears at its path only when it is complete. Only its owner can read it.
+//! A file that appears at its path only when it is complete, for snapshots and kubeconfigs. Only its owner can read it.
 
 use std::fs::File;
 use std::io::{self, Write};

@@ -1,4 +1,5 @@
-//! `ca`: shows the certificate authority of the cluster, and replaces it in two steps.
+//! `ca status` and `ca rotate`: shows the certificate authority of the cluster, and replaces it in two steps. `ca rotate` introduces the
+//! new authority, and `ca rotate --finish` ends the trust in the old one.
 
 use appliance_protocol::ca::{CaStatus, Rotate};
 use appliance_protocol::path;
@@ -38,7 +39,7 @@ async fn rotate(args: &CaRotate, env: &mut Environment) -> Result<ExitStatus, Co
     print(env, &answer, args.format.output)
 }
 
-/// The question that the operator must confirm. It is an error if members are not ready, unless `--force` is given.
+/// The question that the operator must confirm. `waiting` names the members that are not ready, which is an error without `--force`.
 fn question(args: &CaRotate, waiting: &str) -> Result<String, Message> {
     if !waiting.is_empty() && !args.force {
         let message = Message::from(format!("{waiting} would no longer be trusted: wait until "))

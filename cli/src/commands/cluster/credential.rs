@@ -28,7 +28,7 @@ pub(crate) async fn run(verb: Credential, env: &mut Environment) -> Result<ExitS
                 .without_view_if(format.is_wide());
             env.console.print(printout);
 
-            // The view says this itself.
+            // The view for a terminal has these notes already.
             if !env.console.will_show_view(format) || format.is_wide() {
                 env.console.err("Each unrestricted host also has an admin.kubeconfig.\n");
                 env.console.err(unrecorded_note().then("\n"));

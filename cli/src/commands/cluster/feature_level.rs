@@ -1,4 +1,6 @@
-//! `cluster raise-feature-level`: raises the feature level without the old members that are switched off.
+//! `cluster raise-feature-level`: raises the feature level without waiting for members of an older version that are switched off.
+//!
+//! The feature level says which kinds of rules the cluster can use. It normally rises when all members are upgraded.
 
 use appliance_protocol::members::RaiseLevel;
 

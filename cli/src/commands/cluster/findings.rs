@@ -1,5 +1,5 @@
-//! The problems in the reports of the hosts, for `cluster check` and for `cluster status` on a terminal. The limits are those of
-//! `images/monitoring/alerts.yml`.
+//! Finds problems in the reports of the hosts, such as an unprotected host, for `cluster check` and for `cluster status` on a terminal. The
+//! thresholds are those of `images/monitoring/alerts.yml`.
 
 use appliance_protocol::status::ClusterStatus;
 use appliance_resources::Message;
@@ -10,10 +10,11 @@ use time::{Duration, OffsetDateTime};
 
 use crate::enforcement::node_reports::Report;
 
-/// Fewer repairs can come from a restart of another firewall.
+/// A node repairs its rules when another program has changed them. Fewer repairs than this are not reported, because a restart of another
+/// firewall can cause them.
 const REPAIRS_MIN: u64 = 3;
 
-/// A report has only the time of the last repair. After this time, the repairs count as over.
+/// Repairs are reported only if the last one is this recent. A report has no times for the earlier ones.
 const REPAIRS_RECENT: Duration = Duration::HOUR;
 
 /// One line for each member whose protection needs an operator, and for each whose rules another program overrules or keeps changing.
@@ -22,7 +23,7 @@ pub(crate) fn of_reports(status: &ClusterStatus, reports: &[Report], now: Offset
     for member in &status.members {
         let Some(state) = &member.host_state else { continue };
         findings.extend(protection(&member.name, state));
-        // The messages of these gaps have their remedy.
+        // A gap is a reason why a host is not fully protected. These kinds are listed because their messages include a remedy.
         for gap in state.gaps.iter().filter(|gap| {
             matches!(
                 gap.kind,
@@ -69,6 +70,7 @@ pub(crate) fn of_sites(status: &ClusterStatus) -> Option<Message> {
     )
 }
 
+/// The finding about a host that is not protected, or not completely or permanently.
 fn protection(host: &str, state: &HostState) -> Option<Message> {
     match state.protection {
         Protection::Open if state.is_unprotected() => Some(
@@ -105,6 +107,7 @@ fn protection(host: &str, state: &HostState) -> Option<Message> {
     }
 }
 
+/// The finding about another program that keeps changing the rules of a host.
 fn drift(report: &Report, now: OffsetDateTime) -> Option<Message> {
     let node = &report.node;
     let drift = &report.drift;

@@ -1,4 +1,7 @@
 //! `join`: makes the node of this host a member of a cluster.
+//!
+//! The command shows what the join would change, asks the local node to join, and waits until the host *follows* the cluster, which means
+//! that it enforces the cluster's rules. A host keeps its last rules instead while those of the cluster would open more.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -38,24 +41,27 @@ use crate::write::plan::PlanRequest;
 /// Time limit for the restart of the node and its first copy of the data.
 const WAIT_MAX: Duration = Duration::from_secs(120);
 
-/// A host compares each change of the cluster with its last rules, so it gets this time to follow by itself.
+/// How long a host may keep its last rules before the join reports that as an error. The host compares each change of the cluster with
+/// these rules, so it may still follow by itself.
 const COMPARISON_TIME: Duration = Duration::from_secs(5);
 
 /// Time limit for the list of this host's ports, which must not hold up the join.
 const EXPOSURE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Time limit for the warnings about its labels.
+/// Time limit for the warnings about what the labels of the new member open or close.
 const WARNINGS_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The beginning of each join token.
 const TOKEN_PREFIX: &str = "at1.";
 
-/// A token is longer than this, because it has a hash of 64 digits. The name of a host that begins like one is shorter.
+/// Tells a token from a host name that begins with the same prefix. A token is longer, because it has a hash of 64 digits.
 const TOKEN_BYTES_MIN: usize = 64;
 
 pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let (address, given_token) = address_and_token(&args)?;
     let client = local_client(env, "join")?;
+
+    // Find out whether the node runs. If it does, `earlier` is its member id before the join.
     let mut earlier = None;
     let is_stopped = args.data_dir.is_some()
         || match client.get_without_retry(path::STATUS).await {
@@ -185,7 +191,8 @@ async fn join_while_stopped(
     Ok(ExitStatus::Success)
 }
 
-/// A token takes effect only when a host becomes a member. With a flag, the command can still complete an earlier join.
+/// Says that the host was a member already, so that the token has no effect. With `--keep-rules` or `--discard`, the command can still have
+/// completed an earlier join.
 fn say_already_member(env: &mut Environment, request: &Switch, switched: &Switched) {
     let name = &switched.member.name;
     let is_completed = (request.keep_rules || request.discard) && switched.has_consent;
@@ -197,7 +204,7 @@ fn say_already_member(env: &mut Environment, request: &Switch, switched: &Switch
     }
 }
 
-/// The two words can stand in any order. A token does not contain the address of its cluster.
+/// Returns the address and the token, which can be given in either order. The address is required, because a token does not contain it.
 fn address_and_token(args: &Join) -> Result<(String, Option<String>), Message> {
     let is_token = |word: &str| word.starts_with(TOKEN_PREFIX) && word.len() > TOKEN_BYTES_MIN;
 
@@ -240,7 +247,8 @@ async fn report_effect(
     warn_of_labels(env, client, host).await;
 }
 
-/// An older cluster can tell the plan only after the join. Returns whether that plan has the ports of this host.
+/// Shows the plan after the join, because an older cluster cannot calculate it before. Returns whether that plan has the ports of this
+/// host.
 async fn show_past_plan(
     env: &mut Environment,
     client: &Client,
@@ -274,7 +282,7 @@ async fn warn_of_labels(env: &mut Environment, client: &Client, host: &str) {
     }
 }
 
-/// The host has joined, so a failure of the query is only a warning.
+/// Warns of the listening ports that the join has closed. The host has joined already, so a failed query is only a warning.
 async fn warn_of_closed_ports(env: &mut Environment, client: &Client, before: Option<&HostExposure>) {
     match own_exposure(client).await {
         Ok(after) => {
@@ -301,7 +309,7 @@ async fn own_exposure(client: &Client) -> Result<HostExposure, CommandError> {
     host.ok_or_else(|| "the node has not listed its ports".into())
 }
 
-/// Fails early if the host keeps its last rules.
+/// Waits until the host enforces the rules of the cluster. Fails early if the host keeps its last rules.
 async fn wait_until_following(
     client: &Client,
     switched: &Switched,
@@ -358,7 +366,7 @@ fn not_following(member: &MemberName, state: &str) -> String {
     )
 }
 
-/// Also accepts a host alone, and the URL in a kubeconfig.
+/// Turns an address into `HOST:PORT`. It can also be a host without a port, or the URL from a kubeconfig.
 fn with_port(address: &str) -> String {
     let address = address.trim().trim_start_matches("https://").trim_end_matches('/');
     match address.trim_start_matches('[').trim_end_matches(']').parse() {

@@ -1,9 +1,10 @@
-//! `leave`: removes the member of this host, and its Node with the endpoints.
+//! `leave`: removes this host from the cluster, and deletes its Node object with the endpoints.
 //!
-//! A removed node enforces the last policy that it has received. So the order decides about the host: it opens if the Node is
-//! deleted before the removal, and stays closed otherwise. The removal revokes the credentials of this host, so the command
-//! continues at another member with a token of its own. Blocks need no endpoint, so `--open` finally tells the removed node to
-//! ignore its copy of the policy.
+//! A removed node keeps enforcing the last policy that it has received, so the order of the steps matters. `--open` deletes the Node before
+//! the removal, which opens the host. `--closed` deletes it afterwards. Blocks apply even without an endpoint, so `--open` finally tells
+//! the removed node to ignore its copy of the policy.
+//!
+//! The removal revokes the credentials of this host. So the command creates a short-lived token, and continues at another member.
 
 use std::time::{Duration, Instant};
 
@@ -28,7 +29,7 @@ use crate::write::writer::Writer;
 /// The warning for a gateway that is opened.
 const NAT_ENDS: &str = "the port forwards and the masquerading of this host have ended, so the machines behind it lose those connections";
 
-/// Opens a host whose node is removed.
+/// The command that opens a host after its removal.
 const OPEN_COMMAND: &str = "appliance reset --open";
 
 /// The lifetime of the token, in case the command cannot revoke it.
@@ -46,10 +47,10 @@ pub(crate) async fn run(args: &Leave, env: &mut Environment) -> Result<ExitStatu
     let status = cluster_status(&local).await?;
     let own = check(&status)?;
     delete_node(&local, own, &DryRunOnly).await.map_err(|why| why.then("\nnothing was changed"))?;
-    // The warning that the host accepts all traffic depends on the choice, so this command says that itself.
+    // Drop the dry run's warning that the host will accept all traffic. That is true only with `--open`, so this command says it itself.
     let warnings = env.console.warnings();
     warnings.withdraw();
-    // An older node does not know the kind.
+    // An older node does not know NatPolicies, so an error counts as no NAT.
     let has_nat = stored::has_nat(&local, &own.name).await.unwrap_or(false);
     let opens = args.open || (!args.closed && ask_whether_to_open(env, &own.name, has_nat)?);
 
@@ -76,6 +77,7 @@ pub(crate) async fn run(args: &Leave, env: &mut Environment) -> Result<ExitStatu
     Ok(ExitStatus::Success)
 }
 
+/// Removes the member through `other`. Deletes its Node before that if `opens` is set, and afterwards otherwise.
 async fn leave(
     local: &Client,
     other: &Client,

@@ -58,7 +58,7 @@ async fn list(format: OutputFormat, env: &mut Environment) -> Result<ExitStatus,
     Ok(ExitStatus::Success)
 }
 
-/// The message of the node names the new role in Raft, so a person gets `result` instead.
+/// Promotes or demotes a member. The node's message names the new Raft role, so a terminal shows the plainer text `result` instead.
 async fn change_vote(
     member: &str,
     request: VoteChange<'_>,

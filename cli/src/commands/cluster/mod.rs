@@ -1,6 +1,6 @@
 //! The commands that manage the cluster itself, one file each. They use the API under `/cluster/…` of any member.
 //!
-//! This file has what they share: confirmation and error messages.
+//! This file has what they share: requests, confirmation, error messages, and waiting for a node that restarts.
 
 mod atomic_file;
 pub(crate) mod ca;
@@ -115,7 +115,7 @@ fn message_line(done: &Done, otherwise: impl Into<Message>) -> Message {
     message.then("\n")
 }
 
-/// The same for a revocation, whose response is a `Status`. Its message has no command.
+/// Prints the message of a revocation, or `otherwise`. That response is a Kubernetes `Status`, whose message is plain text.
 fn print_revocation(env: &mut Environment, Done { message, .. }: &Done, otherwise: &str) {
     env.console.say(format!("{}\n", if message.is_empty() { otherwise } else { message }));
 }

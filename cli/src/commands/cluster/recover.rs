@@ -1,7 +1,7 @@
 //! `recover`: continues with one member as a new cluster, after the quorum is lost permanently.
 //!
-//! Writes that only the lost members had are lost. So the command shows the data of each member, refuses if another
-//! member has newer data or if there may only be an election, and asks for the cluster id as a confirmation.
+//! Writes that only the lost members had are lost. So the command shows the data of each member, and asks for the cluster id as a
+//! confirmation. It refuses if another member has newer data, or if the missing quorum may be just an election in progress.
 
 use std::time::Duration;
 
@@ -47,6 +47,7 @@ pub(crate) async fn run(args: &Recover, env: &mut Environment) -> Result<ExitSta
         )
         .into());
     }
+
     env.console.err(describe_losses(&status, &name, env.console.screen().is_some()));
     check_for_election(args, &status)?;
     check_for_newer_data(args, &status, &name)?;
@@ -70,6 +71,7 @@ pub(crate) async fn run(args: &Recover, env: &mut Environment) -> Result<ExitSta
 /// The state of each member, and what a recovery loses. A person needs no positions in the logs, because the command compares them.
 fn describe_losses(status: &ClusterStatus, here: &str, is_for_person: bool) -> String {
     let number = |number: Option<u64>| number.map_or_else(|| "?".to_string(), |number| number.to_string());
+
     let row = |member: &MemberStatus| {
         let state = match (status.is_reachable(member), member.diverged) {
             (_, true) => "DIVERGED",
@@ -92,6 +94,7 @@ fn describe_losses(status: &ClusterStatus, here: &str, is_for_person: bool) -> S
             number(member.revision),
         ]
     };
+
     let headings: &[&str] = match is_for_person {
         true => &["HOST", "STATE"],
         false => &["NAME", "ROLE", "STATE", "APPLIED", "LAST", "LAST TERM", "REVISION"],
@@ -210,8 +213,8 @@ async fn wait_until_recovered(client: &Client) -> Result<u64, CommandError> {
     Ok(status.revision.unwrap_or(0))
 }
 
-/// The commands for another host that does not join by itself. They keep `dataplane/`, from which a host loads its last policy
-/// at boot.
+/// Prints how the other hosts join the recovered cluster, with a new token. The printed commands keep the folder `dataplane/`, from which a
+/// host loads its last policy at boot.
 async fn advise_joins(
     env: &mut Environment,
     client: &Client,

@@ -1,4 +1,4 @@
-//! `member remove`: for one host, for a stolen one, or for all that the node selects.
+//! `member remove`: removes one host, a stolen host (`--stolen`), or all hosts that match names, labels or `--silent-for`.
 
 use appliance_protocol::admin_plan::AdminChange;
 use appliance_protocol::members::{MemberChange, MemberName, Removal, Removed, RemovedHost};
@@ -30,6 +30,7 @@ pub(super) async fn run(args: &MemberRemove, env: &mut Environment) -> Result<Ex
     }
 }
 
+/// Lets the node select the hosts in a dry run, lists them, and removes them one by one after a confirmation.
 async fn remove_several(args: &MemberRemove, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
     let request = Removal {

@@ -1,4 +1,7 @@
-//! `cluster resume`: the hosts that keep their last rules, because the cluster has lost changes, follow the cluster again.
+//! `cluster resume`: tells the hosts that keep their last rules to enforce those of the cluster again.
+//!
+//! After a restore or a recovery, the cluster may have lost changes. A host whose last rules close more then keeps them and reports the
+//! difference, until the cluster closes as much or an operator runs this command.
 
 use appliance_protocol::admin_plan::AdminChange;
 use appliance_protocol::members::Resume;
@@ -13,6 +16,7 @@ use crate::write::gate::{Consent, Untried};
 
 const NOTHING_TO_DO: &str = "Nothing to do: no host reports that the cluster has lost changes.";
 
+/// The question if no host keeps its last rules, so that the command only clears the reports about lost allow rules.
 const LOSSES_END: &str = "These connections stay closed, and the cluster forgets that they were allowed.";
 
 pub(crate) async fn run(yes: bool, env: &mut Environment) -> Result<ExitStatus, CommandError> {
@@ -32,7 +36,7 @@ pub(crate) async fn run(yes: bool, env: &mut Environment) -> Result<ExitStatus, 
 
     let untried = Untried::of_cluster(env, &client, AdminChange::Resume).await;
 
-    // What a host has reported leaves out the protection that this command puts back, so a person gets only the plan if there is one.
+    // Prefer the plan to the reports of the hosts, because the reports ignore the protection that this command puts back.
     if !untried.has_shown_plan {
         for (host, opens) in &preview.opens {
             env.console.err(format!("On {host}, the present rules of the cluster would allow: {opens}\n"));
@@ -50,13 +54,13 @@ pub(crate) async fn run(yes: bool, env: &mut Environment) -> Result<ExitStatus, 
             .mention("export")
             .then(" shows the rules that the cluster has.");
     let consent = match hosts.is_empty() {
-        // The end of a report changes no rule, so a script needs no flag.
+        // Clearing a report changes no rule, so a script needs no `--yes`.
         true => Consent::always(yes || env.console.screen().is_none(), LOSSES_END),
         false => Consent::always(yes, question),
     };
     let checked = untried.pass(env, consent)?;
 
-    // Another host can report while a person reads the plan.
+    // Resume only the hosts that were shown, because another host can report while a person reads the plan.
     let shown = hosts.into_iter().map(str::to_owned).chain(preview.lost.keys().cloned());
     let only = (preview.can_select && !yes).then(|| shown.collect());
     let response = post(&client, &checked, &Resume { dry_run: false, only }).await?;

@@ -21,6 +21,7 @@ use crate::views;
 use crate::views::snapshot::SECOND_FILE;
 use crate::write::gate::{Consent, Untried};
 
+/// The question for a restore that keeps the members of the snapshot.
 const ADMISSION: &str = "Each of these hosts will be admitted with the certificate that it has. Use --leave-out for each that was \
                          stolen, removed or restricted after the snapshot.";
 
@@ -55,7 +56,7 @@ async fn save(args: &SnapshotSave, env: &mut Environment) -> Result<ExitStatus, 
     Ok(ExitStatus::Success)
 }
 
-/// The node's message about a missing quorum names the option of `get`.
+/// Replaces the node's message about a missing quorum, whose advice is for `get`, by one for this command.
 fn save_error(error: ClientError) -> CommandError {
     match error {
         ClientError::Api(api) if api.cause == FailureCause::NoQuorum => {

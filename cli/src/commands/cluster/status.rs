@@ -65,7 +65,7 @@ pub(crate) async fn run(args: &OutputFlag, env: &mut Environment) -> Result<Exit
     Ok(if status.quorum { ExitStatus::Success } else { ExitStatus::Failure })
 }
 
-/// `details` are the lines that `-o wide` adds.
+/// The status for a terminal. `uncovered` are notes about open interfaces, and `details` the lines that `-o wide` adds.
 fn view(
     screen: Screen,
     status: &ClusterStatus,
@@ -87,6 +87,7 @@ fn view(
     page
 }
 
+/// `cluster check`: lists the problems, and fails if there are any. `accepted` are the risks that `--accept` excuses.
 pub(crate) async fn check(
     quiet: bool,
     accepted: &[Risk],
@@ -118,7 +119,8 @@ pub(crate) async fn check(
         env.console.err(hint.then("\n"));
     }
 
-    // Scripts from before this warning rely on the exit status and the standard output of such a cluster. Cron mails it anyway.
+    // This is a warning and not a problem, because existing scripts rely on the exit status and the standard output of such a cluster. Cron
+    // mails standard error too.
     if let Some(warning) = findings::of_sites(&status)
         && !accepted.contains(&Risk::OneSite)
     {
@@ -130,20 +132,23 @@ pub(crate) async fn check(
     Ok(if problems.is_empty() { ExitStatus::Success } else { ExitStatus::Failure })
 }
 
-/// All that needs an operator.
+/// The problems of a cluster that need an operator.
 pub(crate) struct Problems {
+    /// What `ctl` concludes from the status.
     advice: Vec<Message>,
+    /// What the node itself reports.
     alarms: Vec<Message>,
     /// The objects that are not enforced, and the gaps in the protection of hosts.
     of_hosts: Vec<Message>,
 }
 
 impl Problems {
+    /// The order for scripts, which must stay as in earlier releases.
     fn in_released_order(&self) -> Vec<Message> {
         [&self.advice[..], &self.alarms, &self.of_hosts].concat()
     }
 
-    /// An alarm can be the cause of an advice, and can have a better remedy, so people read the alarms first.
+    /// The order for a terminal. Alarms come first, because an alarm can be the cause of the advice, and can have a better remedy.
     pub(crate) fn for_people(&self) -> Vec<Message> {
         [&self.alarms[..], &self.advice, &self.of_hosts].concat()
     }
@@ -171,15 +176,16 @@ pub(crate) async fn examine(
     (problems, limited(reports.iter().filter_map(node_reports::uncovered)))
 }
 
-/// The rules that lack an address or an interface, and that are a problem, or are none.
+/// Describes the rules that have no effect because they lack an address or an interface. `are_problems` selects either the stopped NAT
+/// rules, or the other rules, which may just wait for a VPN or a future host.
 fn idle_rules(status: &ClusterStatus, are_problems: bool) -> impl Iterator<Item = Message> {
     let rules = status.idle_rules.iter().filter(move |rule| rule.is_problem == are_problems);
 
     rules.map(|rule| Message::from(format!("The rule {}.", rule.text)).printable())
 }
 
-/// The reports of the nodes, and one line for each object that they do not enforce. They are read from the local copy of the member, which needs no
-/// quorum.
+/// The reports of the nodes, and one line for each object that they do not enforce. The member reads them from its local copy, which needs
+/// no quorum.
 async fn read_reports(client: &Client, status: &ClusterStatus) -> (Vec<Report>, Vec<Message>) {
     let (reports, endpoints) = match host_states::reports_and_endpoints(client).await {
         Ok((reports, endpoints)) => (Report::read_list(&reports), endpoints),
@@ -190,7 +196,7 @@ async fn read_reports(client: &Client, status: &ClusterStatus) -> (Vec<Report>, 
     let mut refused = not_enforced(&reports);
     let mut endpoints = object::items(&endpoints).to_vec();
 
-    // One alarm names all hosts that return by themselves.
+    // Skip the hosts that are expected to return by themselves, because one alarm names them all.
     let is_awaited =
         |node: &str| status.keeps_members && status.not_returned.iter().any(|host| host.name == node);
     endpoints.retain(|endpoint| !is_awaited(node_reports::node_of(endpoint)));
@@ -209,8 +215,8 @@ fn limited(lines: impl IntoIterator<Item = impl Into<Message>>) -> Vec<Message> 
     lines
 }
 
-/// Asks the servers until one has a quorum. Returns its response, and the names of the members without a quorum. If
-/// no server has a quorum, returns the response of the member that reaches the most voters.
+/// Asks the servers until one has a quorum. Returns its status as JSON and parsed, and the names of the members without a quorum that were
+/// asked before it. If no server has a quorum, returns the status of the member that reaches the most voters.
 async fn best_status(
     client: &Client,
     has_idle_rules: bool,

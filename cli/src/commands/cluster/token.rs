@@ -21,11 +21,12 @@ use crate::views::screen::Screen;
 use crate::views::screen::Tone;
 use crate::views::words::duration;
 
+/// What a host that joins with the token may do.
 const RESTRICTED: &str = "A host that joins with it is restricted: it enforces the rules and reports about itself, and can do nothing else.";
 const UNRESTRICTED: &str = "Root on a host that joins with it can administer the whole cluster, and so can anybody who steals its disk. \
                             For edge devices, use --restricted.";
 
-/// The same in one line of a terminal.
+/// Shorter forms of these two notes, for a terminal.
 const RESTRICTED_LINE: &str = "The new host can read and enforce the rules, but cannot change them.";
 const UNRESTRICTED_LINE: &str =
     "Root on the new host can administer all hosts. To prevent that: --restricted";
@@ -46,7 +47,7 @@ pub(crate) async fn run(verb: Token, env: &mut Environment) -> Result<ExitStatus
             Ok(ExitStatus::Success)
         }
         Token::Revoke { id } => {
-            // A whole token has its id in the second part, and then its secret.
+            // The argument can be a whole token, `at1.ID.…`, whose second part is the id.
             let id = id.split('.').nth(1).unwrap_or(&id);
             let client = env.client()?;
             let answer = administer(&client, &Revoke::Token(id)).await?;
@@ -56,7 +57,7 @@ pub(crate) async fn run(verb: Token, env: &mut Environment) -> Result<ExitStatus
     }
 }
 
-/// The last columns appear only if they are needed, because scripts read this table.
+/// The table for a pipe. The last columns appear only if a token needs them, because scripts read this table.
 fn table(tokens: Vec<TokenInfo>, wide: bool) -> String {
     let has_limits = wide || tokens.iter().any(|token| token.restricted || token.node_name.is_some());
     let has_labels = tokens.iter().any(|token| !token.labels.is_empty());
@@ -121,7 +122,7 @@ async fn create(args: &TokenCreate, env: &mut Environment) -> Result<ExitStatus,
     Ok(ExitStatus::Success)
 }
 
-/// `uses` says for which hosts the token is valid.
+/// The output of `token create` on a terminal. `uses` says for which hosts the token is valid, such as "one host".
 fn view_of_new_token(
     screen: Screen,
     args: &TokenCreate,

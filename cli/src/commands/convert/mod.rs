@@ -20,7 +20,7 @@ use crate::manifest;
 use crate::output::{Format, json};
 
 const VERSION: &str = "v1";
-/// The fields of an object in this version.
+/// The top-level fields of an object in the old format.
 const FIELDS: [&str; 4] = ["apiVersion", "kind", "metadata", "spec"];
 
 pub(crate) fn run(args: &Convert, env: &mut Environment) -> Result<ExitStatus, CommandError> {
@@ -31,6 +31,7 @@ pub(crate) fn run(args: &Convert, env: &mut Environment) -> Result<ExitStatus, C
     };
     let input =
         Input { filename: Some(args.filename.clone()), recursive: args.recursive, ..Input::default() };
+
     let mut converted = Vec::new();
     for (file, text) in manifest::read_files(&input, env)? {
         let failed =
@@ -49,6 +50,7 @@ pub(crate) fn run(args: &Convert, env: &mut Environment) -> Result<ExitStatus, C
             }
         }
     }
+
     match converted.as_slice() {
         [] => return Err("the files have no resources to convert".into()),
         [only] => env.console.out(&render(only)),
@@ -66,12 +68,12 @@ fn members(node: &Node) -> Vec<&Node> {
     }
 }
 
-/// Returns the object, and warnings about the fields without a value.
+/// Converts one object. Also returns warnings about the fields without a value.
 fn convert(old: &Node, validate: bool) -> Result<(AnyResource, Vec<FieldWarning>), YamlError> {
     let at = |path: &str, message: String| YamlError::new(old.line_of(path), message);
     let invalid =
         |errors: &FieldErrors, message| at(errors.0.first().map_or("", |error| &error.path), message);
-    // The new format gives the values their types.
+    // Read all scalars as text. `normalize` then gives them the types of the new format.
     let value = old.to_text_value();
     let kind = check_frame(&value).map_err(|(path, why)| at(path, why))?;
     let (kind, new) =

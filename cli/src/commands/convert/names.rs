@@ -1,8 +1,9 @@
-//! Names in the old format can have characters that are not valid any more.
+//! Turns the names in calicoctl's old `v1` manifests into valid current names, for `convert`. The old format allowed more characters: the
+//! node `Web_1` becomes `web-1`.
 
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
-/// Characters of the hash after a changed name.
+/// Hex digits of the hash that is appended to a changed name.
 const HASH_DIGITS: usize = 8;
 
 /// The name of a node. It must stay readable, so it gets no hash.
@@ -12,7 +13,7 @@ pub(super) fn node(old: &str) -> String {
         match character {
             'a'..='z' | '0'..='9' | '.' | '-' => legal.push(character),
             '/' => legal.push('.'),
-            // One replacement for several characters in a row.
+            // Mark an invalid character. Each run of marks becomes one dash below.
             _ => legal.push('\0'),
         }
     }
@@ -21,7 +22,7 @@ pub(super) fn node(old: &str) -> String {
     join_words(&legal)
 }
 
-/// Joins the words of a name: with a dot if there is one between them, otherwise with the same dashes.
+/// Tidies the separators of a name: a run of dots and dashes becomes one dot if it contains a dot. Those at both ends are removed.
 fn join_words(name: &str) -> String {
     let is_separator = |character: char| matches!(character, '.' | '-');
     let mut joined = String::new();
@@ -47,7 +48,7 @@ pub(super) fn policy(old: &str) -> String {
     with_hash(old, node(old).replace('.', "-"))
 }
 
-/// The name of a profile. Those of Kubernetes namespaces have another prefix now.
+/// The name of a profile. For a Kubernetes namespace, the old prefix `k8s_ns.` becomes `kns.`.
 pub(super) fn profile(old: &str) -> String {
     match old.strip_prefix("k8s_ns.") {
         Some(namespace) => object(&format!("kns.{namespace}")),

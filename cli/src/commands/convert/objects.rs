@@ -1,4 +1,5 @@
-//! The fields of each kind in the old format, and where they are now. A field that this file does not mention has kept its name.
+//! Moves the fields of each kind from calicoctl's old `v1` format to the current one, for `convert`. A field that this file does not
+//! mention keeps its name.
 
 use std::net::IpAddr;
 
@@ -26,12 +27,13 @@ pub(super) fn convert(kind: &str, metadata: &Value, spec: &Value) -> Result<(Kin
     ))
 }
 
+/// An object in the old format. Its methods edit `spec` into the new form.
 struct Old<'a> {
     metadata: &'a Value,
     spec: Map<String, Value>,
 }
 
-/// The parts of a converted object.
+/// The kind, the metadata and the spec of a converted object.
 type New = (Kind, Value, Map<String, Value>);
 
 impl Old<'_> {
@@ -64,7 +66,7 @@ impl Old<'_> {
         (Kind::HostEndpoint, json!({"name": name, "labels": self.labels()}), self.spec)
     }
 
-    /// The name follows from the fields.
+    /// The result has no name, because the name of a WorkloadEndpoint is derived from its fields.
     fn workload_endpoint(mut self) -> Result<New, String> {
         let (orchestrator, workload) =
             (self.text("orchestrator").to_string(), self.text("workload").to_string());
@@ -94,7 +96,7 @@ impl Old<'_> {
         if let Some(Value::String(selector)) = self.spec.get_mut("selector") {
             *selector = rules::selector(selector);
         }
-        // In the old format, such policy always applied to forwarded packets.
+        // In the old format, untracked and pre-DNAT policies always applied to forwarded packets too.
         if ["doNotTrack", "preDNAT"].iter().any(|field| self.spec.get(*field).is_some_and(is_true)) {
             self.set("applyOnForward", true);
         }

@@ -1,9 +1,10 @@
-//! Rules in the old format: an optional action, tags, and single ranges.
+//! Converts the rules of calicoctl's old `v1` format, for `convert`. A missing action becomes `Allow`, a `tag` becomes part of the
+//! selector, and a single `net` joins the list `nets`.
 
 use appliance_resources::parse_net;
 use serde_json::{Map, Value};
 
-/// The label of the namespace, and its old name.
+/// The old and the current name of the namespace label.
 const NAMESPACE: [&str; 2] = ["calico/k8s_ns", appliance_resources::labels::NAMESPACE];
 
 /// Converts the rules of a policy or a profile in place.
@@ -30,6 +31,7 @@ fn rule(rule: &mut Map<String, Value>) {
     }
 }
 
+/// Converts the `source` or the `destination` of a rule: first its positive matches, then the negated ones.
 fn convert_entity(entity: &mut Map<String, Value>) {
     for [single, list, tag, chosen] in
         [["net", "nets", "tag", "selector"], ["notNet", "notNets", "notTag", "notSelector"]]
@@ -65,7 +67,7 @@ fn convert_entity(entity: &mut Map<String, Value>) {
     }
 }
 
-/// A range without the bits of a host. Another value stays, and validation refuses it.
+/// Clears the host bits of a CIDR. Any other value stays, and validation refuses it.
 fn network(value: Value) -> Value {
     match value.as_str().and_then(parse_net) {
         Some(net) => net.trunc().to_string().into(),

@@ -45,8 +45,8 @@ fn belongs_to_cluster(kind: Kind, name: &str) -> bool {
     }
 }
 
-/// Calico's programs ignore changes while `datastoreReady` is false. Clients can still write, and the hosts of this cluster keep
-/// enforcing changes.
+/// `lock` and `unlock`: sets `datastoreReady`. Calico's programs ignore changes while it is false. Clients can still write, and the hosts
+/// of this cluster keep enforcing changes.
 async fn set_ready(env: &mut Environment, ready: bool) -> Result<String, CommandError> {
     let client = env.client()?;
     let planned = [Change::new("replace", cluster_information(), json!({"spec": {"datastoreReady": ready}}))];

@@ -1,4 +1,5 @@
-//! The addresses that selectors in rules find for a HostEndpoint, and where they come from.
+//! The line `Addresses` of `describe` for a HostEndpoint: the addresses that a rule matches if its selector selects this endpoint. They are
+//! the endpoint's `expectedIPs`, or else the addresses that its node reports for the interface.
 
 use appliance_protocol::path;
 use appliance_resources::ReportedAddresses;

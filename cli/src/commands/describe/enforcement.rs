@@ -1,4 +1,5 @@
-//! What the NodeReports say about one object.
+//! Tells `describe` whether the hosts enforce an endpoint, a policy or a profile, and why not. The source is the NodeReports, in which each
+//! node publishes its revision and the state of its endpoints.
 
 use appliance_protocol::OpenEnum::Known;
 use appliance_resources::EnforcementState::Enforcing;
@@ -44,6 +45,7 @@ impl Reports {
         lines += &self.uncovered(&node);
         let Some(reported) = self.entry(&node, &target.to_string()) else { return lines };
         lines += &line("Interfaces", &[reported.interfaces.join(", ")]);
+
         let directions = [("ingress", &reported.ingress_policies), ("egress", &reported.egress_policies)];
         let rows = directions.into_iter().flat_map(|(direction, names)| {
             names.iter().map(move |policy| {
@@ -168,7 +170,8 @@ impl Enforcement {
     }
 }
 
-/// Whether a reported endpoint has the policy, as `TIER/POLICY`, or the profile. Without a list, its selector decides.
+/// Whether a reported endpoint lists the policy, as `TIER/POLICY`, or the profile. If the node has too many policies to list them, every
+/// policy counts, because the caller has already matched its selector.
 fn applies(reported: &Entry, policy: &Value) -> bool {
     let name = object::name(policy);
     let tier = match text(policy, "/spec/tier") {

@@ -51,7 +51,7 @@ pub(crate) async fn run(args: &Describe, env: &mut Environment) -> Result<ExitSt
     Ok(status)
 }
 
-/// Reads the latest state, or the copy of the node.
+/// Reads objects: the latest state, or with `--stale` the node's local copy.
 struct Reader {
     client: Client,
     stale: bool,
@@ -78,10 +78,14 @@ async fn describe(reader: &Reader, target: &ResourceKey) -> Result<String, Clien
     let kind = target.kind;
     let has = |fields: &[&str]| fields.iter().all(|field| kind.has_field(field));
     let mut text = general(kind, &object);
+
+    // Only a staged policy has an enforced kind.
     if kind.enforced_kind().is_some() {
         let reports = Reports::new(&reader.get(&collection_path(Kind::NodeReport, None)).await?);
         return Ok(text + &table("Would deny", &["NODE", "PACKETS"], reports.staged(target)));
     }
+
+    // A kind with a note has no effect on packets, so there is nothing to add.
     if kind.note().is_some() {
         return Ok(text);
     }
@@ -94,6 +98,7 @@ async fn describe(reader: &Reader, target: &ResourceKey) -> Result<String, Clien
         let rows = relations::policies_of_tier(&policies, &object);
         return Ok(text + &table("Policies", &["POLICY", "ORDER"], rows));
     }
+
     let related = [relations::ENDPOINT, relations::POLICY, relations::SET, relations::PROFILE];
     if !related.into_iter().any(has) {
         return Ok(text);
@@ -106,6 +111,7 @@ async fn describe(reader: &Reader, target: &ResourceKey) -> Result<String, Clien
         let policies = reader.with_fields(relations::POLICY).await?;
         return Ok(text + &reports.endpoint(target, &object, &policies));
     }
+
     let endpoints = reader.with_fields(relations::ENDPOINT).await?;
     let profiles = reader.with_fields(relations::PROFILE).await?;
     if has(relations::SET) {
@@ -122,6 +128,7 @@ async fn describe(reader: &Reader, target: &ResourceKey) -> Result<String, Clien
         hosts.dedup_by(|a, b| a[0] == b[0]);
         return Ok(text + &table("Enforced by", &["NODE", "ENFORCED", "REVISION", "REASON"], hosts));
     }
+
     let selected = relations::selected(&endpoints, &profiles, kind, &object);
     let rows = reports.endpoints(kind, &object, &object, &selected);
     Ok(text + &table("Selects", &["ENDPOINT", "NODE", "ENFORCED", "REVISION", "REASON"], rows))

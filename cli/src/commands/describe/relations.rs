@@ -1,4 +1,5 @@
-//! Which endpoints a policy or a profile selects, and which policies use a set.
+//! Finds the related objects for `describe`: the endpoints that a policy or a profile selects, the policies that use a network set, and the
+//! policies of a tier.
 
 use appliance_resources::{Kind, Labels, Selector};
 use serde_json::Value;
@@ -24,7 +25,7 @@ pub(super) const TIER: &[&str] = &["spec.order", "spec.defaultAction"];
 pub(super) struct User<'a> {
     pub(super) kind: Kind,
     pub(super) policy: &'a Value,
-    /// Such as `ingress 1`.
+    /// The rules that use the set, such as `ingress 1`.
     rules: Vec<String>,
 }
 
@@ -46,7 +47,7 @@ pub(super) fn selected<'a>(
     kind: Kind,
     object: &Value,
 ) -> Vec<(Kind, &'a Value)> {
-    // These select workloads only.
+    // A namespaced policy, or one with either of these selectors, selects only workloads.
     let needs_namespace = ["/spec/namespaceSelector", "/spec/serviceAccountSelector"];
     let needs_namespace =
         kind.namespaced() || needs_namespace.iter().any(|field| !text(object, field).is_empty());

@@ -71,7 +71,8 @@ async fn answer(
     }
 }
 
-/// Checks that each profile exists and is named once. For `remove`, returns the profiles that do not exist.
+/// Checks that each profile exists and is named once; the inner error is the answer for the user. For `remove`, a missing profile is no
+/// error yet, and is returned.
 async fn check_names(
     client: &Client,
     change: Change,

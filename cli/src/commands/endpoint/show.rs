@@ -1,4 +1,4 @@
-//! The two tables of `endpoint show`.
+//! The two tables of `endpoint show`, in the layout of the Python calicoctl: a summary, and the list for `--detailed`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,6 +7,7 @@ use crate::output::table::Table;
 
 /// One row for each host and orchestrator, with the numbers of workloads and endpoints.
 pub(super) fn per_host(endpoints: &[Endpoint]) -> Table {
+    // For each host and orchestrator: the names of its workloads, and the number of its endpoints.
     let mut groups: BTreeMap<(&str, &str), (BTreeSet<&str>, usize)> = BTreeMap::new();
     for endpoint in endpoints {
         let group = groups.entry((&endpoint.host, &endpoint.orchestrator)).or_default();

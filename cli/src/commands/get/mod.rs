@@ -1,5 +1,5 @@
-//! `get`: shows objects. With `-w`, `watch` then prints their changes, and `watch_state` decides what is requested
-//! next.
+//! `get`: prints stored objects, as calicoctl does. With `-w`, the module `watch` goes on to print their changes, driven by the state
+//! machine in `watch_state`.
 //!
 //! If some of the named objects do not exist, the others are still shown.
 
@@ -65,6 +65,7 @@ pub(crate) async fn run(args: &Get, env: &mut Environment) -> Result<ExitStatus,
     let format = Format::parse(&args.output)?;
     let Some(queries) = queries(args, env)? else { return Ok(ExitStatus::Success) };
     check_fields(args, &format, &queries)?;
+
     if args.watch {
         if matches!(format, Format::GoTemplate(_)) {
             return Err("-w cannot be combined with a template".into());
@@ -80,6 +81,7 @@ pub(crate) async fn run(args: &Get, env: &mut Environment) -> Result<ExitStatus,
         Some(at) => Some(past::find_revision(&client, at, env).await?),
         None => None,
     };
+
     let (mut found, mut causes) = (Vec::new(), Vec::new());
     for query in &queries {
         match fetch(&client, args, query, at).await {
@@ -88,6 +90,7 @@ pub(crate) async fn run(args: &Get, env: &mut Environment) -> Result<ExitStatus,
             Err(error) => causes.push(query.cause(&error)),
         }
     }
+
     if args.export {
         for Found { object, .. } in &mut found {
             for item in object.get_mut("items").and_then(Value::as_array_mut).into_iter().flatten() {
@@ -96,6 +99,7 @@ pub(crate) async fn run(args: &Get, env: &mut Environment) -> Result<ExitStatus,
             *object = object::without_cluster_fields(object.take());
         }
     }
+
     let as_number = match &format {
         Format::GoTemplate(text) if go_template::uses_config(text) => default_as_number(&client).await,
         _ => String::new(),

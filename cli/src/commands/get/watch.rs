@@ -19,7 +19,7 @@ use crate::object;
 use crate::output::table::{Table, line, widen};
 use crate::output::{Format, json as json_text};
 
-/// Attempts to continue after errors in a row. The node may be restarting.
+/// Upper limit for failed attempts in a row. It is high, because the node may be restarting.
 const RECONNECTS_MAX: u32 = 60;
 /// Pause before the watch continues, to limit the load on a node that closes every watch at once.
 const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
@@ -137,11 +137,13 @@ async fn step(
 struct Printer {
     format: Format,
     kind: Kind,
+    /// Whether each change is shown with its event type (`--output-watch-events`).
     events: bool,
     managed_fields: bool,
     columns: Vec<Column>,
     widths: Vec<usize>,
     sort_by: Option<String>,
+    /// Whether the first list has been printed.
     started: bool,
 }
 

@@ -1,4 +1,4 @@
-//! The state machine of a watch: `Empty` → `Listed` → `Watching`.
+//! The state machine of `get -w`: `Empty` → `Listed` → `Watching`.
 //!
 //! A closed stream resumes after the last version, an expired one starts again with a list. The state keeps every
 //! object that was reported, so a new list reports only real changes. Requests and output are in [`super::watch`].

@@ -34,6 +34,7 @@ pub(super) async fn run(log_dir: &Path, env: &mut Environment) -> Result<ExitSta
     env.console.out(&format!("Collecting diagnostics\nUsing temp dir: {}\n", folder.display()));
     let content = folder.join("diagnostics");
     fs::create_dir(&content).map_err(failed)?;
+
     let progress = env.console.progress();
     for (what, name, command) in ITEMS {
         env.console.out(&format!("Dumping {what}\n"));
@@ -44,6 +45,7 @@ pub(super) async fn run(log_dir: &Path, env: &mut Environment) -> Result<ExitSta
             env.console.err(format!("Failed to run command: {command}\nError: {error}\n"));
         }
     }
+
     env.console.out("Dumping the state of the cluster\n");
     if let Err(error) = save_cluster(&content, env).await {
         env.console.err(format!("Error: {error}\n"));
@@ -57,6 +59,7 @@ pub(super) async fn run(log_dir: &Path, env: &mut Environment) -> Result<ExitSta
             env.console.err(format!("Error: {error}\n"));
         }
     }
+
     let time = env.now.format(format_description!("[year][month][day]_[hour][minute][second]"));
     let archive = folder.join(format!("diags-{}.tar.gz", time.unwrap_or_default()));
     let mut tar = Command::new("tar");

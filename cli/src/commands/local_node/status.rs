@@ -1,4 +1,5 @@
-//! `node status`: whether the node runs, its connections to other members, and its endpoints.
+//! `node status`: shows whether the local node runs, its connections to other members, and its endpoints. A pipe gets the layout of
+//! `calicoctl node status`.
 
 use appliance_protocol::path;
 use appliance_protocol::status::MemberStatus;

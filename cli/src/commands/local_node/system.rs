@@ -1,4 +1,4 @@
-//! `node checksystem`: whether the kernel has what the enforcement needs.
+//! `node checksystem`: checks that the kernel has the version and the modules that the rules need. The output follows that of calicoctl.
 
 use std::fs;
 use std::path::Path;
@@ -43,6 +43,7 @@ pub(super) fn run(config: Option<&Path>, env: &mut Environment) -> Result<ExitSt
     let loaded = fs::read_dir("/sys/module").into_iter().flatten().flatten();
     let loaded = loaded.map(|module| format!("{}\n", module.file_name().display())).collect::<String>();
     let kernel = Kernel { modules: lists.map(|path| read(&path)).concat() + &loaded, release, config };
+
     let (text, is_complete) = report(&kernel);
     let (tried, all_work) = report_tried((env.offline.try_modules)());
     env.console.out(&(text + &tried));
@@ -77,7 +78,8 @@ fn report(kernel: &Kernel) -> (String, bool) {
     (text, complete)
 }
 
-/// A module that is listed may still not load, for example after an upgrade of the kernel without a reboot.
+/// Reports the attempts to really use each module, and whether all succeeded. A module that is listed may still not load, for example after
+/// an upgrade of the kernel without a reboot.
 fn report_tried(tried: Result<Vec<TriedModule>, String>) -> (String, bool) {
     let modules = tried.unwrap_or_else(|problem| vec![TriedModule { name: "nft", problem: Some(problem) }]);
     let mut text = "Trying the rules of the firewall...\n".to_string();

@@ -1,6 +1,6 @@
-//! The trial that a change becomes by itself if it can cut off the operator.
+//! Turns a change into a trial, even without `--confirm`, if it can lock the operator out.
 //!
-//! If such a trial cannot start, the command fails and changes nothing. So its announcement says how to do without it.
+//! If that trial cannot start, the command fails and changes nothing. So the announcement also says how to make the change directly.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::exit::{CommandError, ExitStatus};
 use crate::write::change::Change;
 use crate::write::gate::{Examined, danger};
 
-/// The time for a new login.
+/// The duration of such a trial, which is enough for a new login.
 pub(crate) const DURATION: Duration = Duration::from_secs(120);
 
 /// Says that the change is a trial, and returns its flags. `has_now` is whether the command has the flag `--now`.

@@ -1,4 +1,5 @@
-//! Asks the operator whether to keep a change, until there is a decision or the trial has ended.
+//! The prompt of a trial, "Keep this change? `[y/N]`", with its countdown. It waits for an answer, for Ctrl-C or for the end of the trial,
+//! and meanwhile prints the connections that stop working.
 
 use std::convert::Infallible;
 use std::io::{self, BufRead, Read};
@@ -14,7 +15,7 @@ use super::watch::{self, Watch};
 use crate::environment::{Environment, LINE_BYTES_MAX, terminal};
 use crate::exit::CommandError;
 
-/// Between two redraws of the countdown.
+/// The pause between two redraws of the countdown.
 const TICK: Duration = Duration::from_millis(500);
 
 /// What the operator is asked.
@@ -25,21 +26,21 @@ pub(super) enum Prompt {
     Waiting,
 }
 
-/// Asks until there is an end. An answer that the node refuses changes nothing: the operator can confirm from a new login.
+/// Asks until the trial has ended. If the node refuses a confirmation, the trial stays open, and the operator can confirm from a new login.
 pub(super) async fn ask(
     env: &mut Environment,
     trial: &RunningTrial<'_>,
     mut watch: Watch<'_>,
     prompt: Prompt,
 ) -> Result<Ended, CommandError> {
-    // An answer from before the change does not say that the change works.
+    // Discard input that was typed before the change, because it does not prove that the change works.
     (env.discard_typed)();
     let mut answers = read_lines(std::mem::replace(&mut env.stdin, Box::new(io::empty())));
     let mut interrupts = interrupts()?;
 
     prompt.print(env, trial);
     loop {
-        // The line of a slow request would overwrite the prompt.
+        // Hide the progress indicator, which would overwrite the prompt.
         let silence = env.console.progress().silence();
         let answer = tokio::select! {
             answer = answers.recv() => answer.unwrap_or_default(),
@@ -102,7 +103,7 @@ impl Prompt {
         }
     }
 
-    /// For a person, the countdown is the line above the prompt.
+    /// Prints the prompt. A terminal also gets the countdown, in the line above it.
     fn print(self, env: &mut Environment, trial: &RunningTrial<'_>) {
         let (for_programs, for_people) = match self {
             Prompt::Question => ("Keep this change? [y/N] ", "Keep this change? [y/N] "),

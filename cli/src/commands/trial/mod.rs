@@ -1,9 +1,12 @@
-//! Changes on trial: `--confirm` of the commands that write, and `trial status`, `confirm` and `abort`.
+//! Trials: `--confirm` of the commands that write, and `trial status`, `confirm` and `abort`. A *trial* is a change that the hosts enforce
+//! at once, and revert by themselves unless the operator confirms it in time.
 //!
-//! [`start`] checks the change, and starts the trial. [`decision`] asks the operator. [`probe`] decides without a question. [`nodes`]
-//! finds out which nodes enforce the change. [`running`] has the requests about a trial, and [`state`] reads the responses.
-//! [`stopped_flows`] warns of what the change denies, and [`watch`] shows what the kernel really drops. [`quiet`] decides by that.
-//! [`automatic`] makes a trial of a change that cuts off the operator, and [`reverted`] says what is in force after an unconfirmed one.
+//! [`start`] checks the change and starts the trial, and [`automatic`] does so without `--confirm` if the change can lock the operator out.
+//! The decision then comes from the operator ([`decision`]), from test connections ([`probe`]), or from the absence of unexpected drops
+//! ([`quiet`]). [`reverted`] says what is in force after an unconfirmed trial.
+//!
+//! [`running`] sends the requests about a trial, [`state`] reads the responses, and [`nodes`] finds out which nodes enforce it.
+//! [`stopped_flows`] warns of the earlier traffic that the change denies, and [`watch`] shows what the kernel really drops.
 
 pub(super) mod automatic;
 mod decision;
@@ -50,7 +53,8 @@ pub(crate) async fn run(command: Trial, env: &mut Environment) -> Result<ExitSta
                 check_own(&client, &trial).await?;
             }
             if trial.phase == TrialPhase::Open {
-                // A login through a tunnel that is older than the trial works although the trial closes that tunnel.
+                // Check for a lock-out again, because a new login can use a tunnel that is older than the trial. Such a login works
+                // although the trial closes that tunnel.
                 let mut examined = None;
                 if client.is_ssh_session() {
                     examined = Some(gate::examine(env, &client, Objects::OnTrial(&trial.spec)).await?);
@@ -124,7 +128,8 @@ async fn find_for_decision(client: &Client, args: &TrialName) -> Result<State, C
     Err(Message::from(format!("no trial is open: {name} has ended ({phase}); ")).then(advice).into())
 }
 
-/// The trial of the operator may have ended, and another user may have started the open one.
+/// Refuses to confirm the trial of another user without its name. The operator's own trial may have ended, and somebody else may have
+/// started the open one.
 async fn check_own(client: &Client, trial: &State) -> Result<(), CommandError> {
     let user = client.query(&IdentityRequest).await?.user_info.username;
     let (name, started_by) = (&trial.name, &trial.status.started_by);
@@ -155,7 +160,7 @@ async fn find(client: &Client, args: &TrialName) -> Result<State, CommandError> 
     }
 }
 
-/// The hosts enforce the open trial, so a statement about the stored objects can be wrong for them.
+/// Warns if a trial is open. The hosts enforce that trial, so a statement about the stored objects can be wrong for them.
 async fn warn_of_open_trial(env: &mut Environment, client: &Client) {
     if let Ok(State { name, phase, .. }) = find(client, &TrialName { name: None }).await
         && phase == TrialPhase::Open
@@ -166,6 +171,7 @@ async fn warn_of_open_trial(env: &mut Environment, client: &Client) {
     }
 }
 
+/// `trial status`. It builds three forms side by side: `fields` for JSON, `text` for a pipe, and `for_people` for a terminal.
 async fn status(args: &TrialShow, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
     let trial = find(&client, &args.trial).await?;
@@ -177,6 +183,7 @@ async fn status(args: &TrialShow, env: &mut Environment) -> Result<ExitStatus, C
     let (started, mut flows) = (format!("started by {started_by} at {started_at}"), None);
     let now = Time::from(env.now);
     let mut for_people = Message::from(format!("Trial {name} of {started_by} "));
+
     let line = if *phase == TrialPhase::Open {
         let nodes = nodes::read(&client, &trial).await?;
         flows = stopped_flows::find(&client, &trial).await;
@@ -189,7 +196,7 @@ async fn status(args: &TrialShow, env: &mut Environment) -> Result<ExitStatus, C
         let end = started_at.parse().map(|start: Time| start.0.saturating_add(spec.duration().as_secs()));
         let left = end.map_or(0, |end| end.saturating_sub(now.0));
 
-        // The start is a time of another clock.
+        // The start time comes from another clock, so keep the remaining time within the duration of the trial.
         let left = if left == 0 { spec.duration().as_secs() } else { left.min(spec.duration().as_secs()) };
         for_people += format!("It reverts within {} unless you confirm it: ", countdown(left));
         for_people = for_people.ctl(format!("trial confirm {name}")).then("\n");
@@ -206,6 +213,7 @@ async fn status(args: &TrialShow, env: &mut Environment) -> Result<ExitStatus, C
         for_people += format!("{end}{person} ({}){colon}{reason}.\n", since(ended_at, now));
         format!("{phase}{by}{ended_by} at {ended_at}{colon}{reason}, {started}")
     };
+
     let mut text = format!("Trial {name}: {}, {line}\n", count(objects));
     let has_reverted = matches!(phase, Known(TrialPhase::Aborted | TrialPhase::Expired));
     if has_reverted && let Some(counts) = nodes::connections(&client, name).await {

@@ -1,4 +1,4 @@
-//! Which nodes enforce a trial.
+//! Finds out from the NodeReports which nodes enforce a trial, and describes the result, as in "active on 4 of 5 hosts".
 
 use std::time::{Duration, Instant};
 
@@ -21,10 +21,10 @@ use crate::views::words::many;
 /// How long the nodes have to begin. Most need less than a second.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Between two requests for the reports.
+/// The pause between two requests for the reports.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Nodes that a message names before it counts the others.
+/// Upper limit for the nodes that a message names for one state. It only counts the others.
 const NODES_PER_STATE_MAX: usize = 3;
 
 /// The state of a trial on all nodes.
@@ -40,6 +40,7 @@ pub(super) struct Nodes {
     pub(super) skipped: Vec<String>,
     /// The nodes that never enforce policy.
     disabled: Vec<String>,
+    /// The nodes that have not reported since the trial began, or that have no connection.
     pub(super) silent: Vec<String>,
     /// How many of the silent nodes have no connection.
     #[serde(skip)]
@@ -78,7 +79,8 @@ pub(super) async fn read(client: &Client, trial: &State) -> Result<Nodes, Comman
     Ok(of(members.map(|member| member.name.as_str()), &Report::read_list(&reports), trial))
 }
 
-/// The connections that an ended trial has left, as in `2 on host1, 5 on host2`. `None` if no node reports any in time.
+/// Counts the TCP connections that began during a trial and outlived it, as in `2 on host1, 5 on host2`. `None` if no node reports any in
+/// time.
 pub(super) async fn connections(client: &Client, trial: &str) -> Option<String> {
     let path = collection_path(Kind::NodeReport, None);
     let reports = tokio::time::timeout(BEGIN_TIMEOUT, client.get(&path)).await.ok()?.ok()?;
@@ -89,6 +91,7 @@ pub(super) async fn connections(client: &Client, trial: &str) -> Option<String> 
     Some(counts.collect::<Vec<_>>().join(", ")).filter(|counts| !counts.is_empty())
 }
 
+/// Classifies each member by what its report says about the trial.
 fn of<'a>(members: impl Iterator<Item = &'a str>, reports: &[Report], trial: &State) -> Nodes {
     let (created, trial) = (trial.revision.parse().unwrap_or(u64::MAX), trial.name.as_str());
     let mut nodes = Nodes::default();
@@ -136,13 +139,13 @@ impl Nodes {
         self.silent.len() == not_awaited && self.skipped.is_empty()
     }
 
-    /// Notes in the outcome if a host lacks the trial that began in this revision.
+    /// Notes in the outcome of the command if a host does not enforce the trial that began in `revision`. The terminal then shows no tick.
     pub(super) async fn check_tick(&self, client: &Client, revision: u64) {
         if self.in_force < self.total {
             tick::check_revision(client, revision).await;
         }
 
-        // Such a node reports the revision, although it does not enforce the trial.
+        // A node that has refused or skipped the trial still reports its revision, so the check above does not notice it.
         let is_untried = !self.refused.is_empty() || !self.skipped.is_empty();
         let mut record = client.outcome().record();
         if is_untried && record.is_for_person {
@@ -150,12 +153,12 @@ impl Nodes {
         }
     }
 
-    /// `in force on 4 of 5 nodes; host5 did not answer`.
+    /// The text for a pipe: `in force on 4 of 5 nodes; host5 did not answer`.
     pub(super) fn summary(&self) -> Message {
         Message::from(format!("in force on {} of {} nodes", self.in_force, self.total)).then(self.problems())
     }
 
-    /// `active on 4 of 5 hosts; host5 did not answer`.
+    /// The text for a terminal: `active on 4 of 5 hosts; host5 did not answer`.
     pub(super) fn for_people(&self) -> String {
         let part = if self.in_force == self.total { String::new() } else { format!("{} of ", self.in_force) };
         format!("active on {part}{}{}", many(self.total, "host", "hosts"), self.problems().for_people())

@@ -1,4 +1,4 @@
-//! Checks whether new TCP connections work, from the machine of the operator (`--probe`).
+//! `--probe HOST:PORT`: opens new TCP connections from the operator's machine, to check that a change on trial has not closed them.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The number of checks with new connections while the change is in force.
 const ROUNDS: usize = 2;
 
-/// The check during a trial.
+/// Connects to all addresses `ROUNDS` times. This is the check while the trial is in force.
 pub(super) async fn repeat(addresses: &[String]) -> Result<(), String> {
     for _ in 0..ROUNDS {
         connect(addresses).await?;
@@ -36,7 +36,7 @@ pub(super) async fn connect(addresses: &[String]) -> Result<(), String> {
     Ok(())
 }
 
-/// A loopback address does not count, because it can be a tunnel to another machine.
+/// Whether the connection stays on this machine. A loopback address does not count, because it can be a tunnel to another machine.
 fn is_to_own_address(stream: &TcpStream) -> bool {
     let ends = stream.local_addr().ok().zip(stream.peer_addr().ok());
     ends.is_some_and(|(local, peer)| local.ip() == peer.ip() && !peer.ip().is_loopback())

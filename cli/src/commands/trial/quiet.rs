@@ -1,4 +1,5 @@
-//! `--keep-if-quiet`: watches a trial, and ends it as [`super::quiet_rules`] say.
+//! `--keep-if-quiet`: decides about a trial without a person. It watches which connections stop working, and confirms the trial shortly
+//! before its end unless one was stopped by accident. [`super::quiet_rules`] has the criteria.
 
 use std::time::Duration;
 
@@ -14,10 +15,11 @@ use crate::environment::Environment;
 use crate::exit::CommandError;
 use crate::views::words::countdown;
 
-/// The last third of a trial is for the last query and the confirmation, within these limits.
+/// Bounds for the time that is reserved for the last query and the confirmation. Within them, it is a third of the remaining time.
 const RESERVE_MIN: Duration = Duration::from_secs(2);
 const RESERVE_MAX: Duration = Duration::from_secs(10);
 
+/// Observes the trial, and then confirms or reverts it.
 pub(super) async fn decide(
     env: &mut Environment,
     trial: &RunningTrial<'_>,
@@ -80,10 +82,11 @@ async fn observe(
     print(env, &mut watch, &observation);
     premises.check(Moment::ShortlyBeforeEnd(&observation))?;
 
-    // A slow host can have had its earlier rules during the first probes.
+    // Probe again, because a slow host may still have had its earlier rules during the first probes.
     probe::connect(probes).await.map_err(failed_probe)?;
 
-    // A script that keeps its change with version 0.6.0 must also keep it during the upgrade.
+    // Version 0.6.0 does not report open connections. This is only a warning, so that a script that keeps its change with that version also
+    // keeps it during an upgrade.
     if observation.as_ref().is_ok_and(|stopped| !stopped.includes_connected) {
         let warning =
             "it is not known whether open connections are cut off at the hosts that run version 0.6.0";
@@ -104,7 +107,8 @@ fn print(env: &mut Environment, watch: &mut Watch<'_>, observation: &Observation
     }
 }
 
-/// The exit status says that the earlier rules are in force. So without a quorum, this waits until the hosts have reverted.
+/// Aborts the trial. Without a quorum, it waits until the hosts have reverted by themselves, because the exit status promises that the
+/// earlier rules are in force.
 async fn revert(env: &mut Environment, trial: &RunningTrial<'_>) -> Ended {
     let ended = match trial.abort().await {
         Ok(ended) => ended,

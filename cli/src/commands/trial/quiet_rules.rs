@@ -1,4 +1,7 @@
-//! The rules by which `--keep-if-quiet` keeps or reverts a change. They are pure functions.
+//! The criteria by which `--keep-if-quiet` keeps or reverts a trial, as pure functions. `quiet` calls them.
+//!
+//! A change is kept only if the command *names* each connection that it stops. `deny 25/tcp` names the connections to port 25, so they may
+//! stop. A connection that stops as a side effect, for example of a new label, reverts the change.
 
 use appliance_analysis::traffic::{StopCause, StoppedWorking};
 use appliance_protocol::queries::login_check::Risk;
@@ -9,12 +12,13 @@ use super::watch::Observation;
 use crate::views::stopped_working::unknown_hosts;
 use crate::write::gate::danger;
 
-/// Which of the connections that a command stops are named in it.
+/// Which stopped connections the command names, so that they do not revert it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Named {
-    /// `undo` and `rollback` name only a revision.
+    /// None, because `undo` and `rollback` name only a revision.
     Nothing,
-    /// Those of its blocks and Deny rules. A rule that is missing in a file can have been forgotten.
+    /// Those that its blocks and Deny rules match. A rule that is merely missing from a file does not count, because it may have been
+    /// forgotten.
     Denials,
     /// Also those of the rules that it removes, as `--remove` and `delete` do.
     DenialsAndRemovals,
@@ -28,6 +32,7 @@ pub(super) struct Premises<'a> {
     pub(super) has_probe_succeeded: bool,
 }
 
+/// When a check is made, with the latest observation of the stopped connections.
 #[derive(Clone, Copy)]
 pub(super) enum Moment<'a> {
     Start,
@@ -49,7 +54,8 @@ impl Named {
         }
     }
 
-    /// The least expected cause comes first in a list, so the listed flows decide for the others too.
+    /// Whether the command names all stopped connections. The node lists the least expected causes first, so a truncated list is enough to
+    /// decide.
     fn includes_all(self, stopped: &StoppedWorking) -> bool {
         match stopped.flows.iter().map(|flow| flow.cause).min() {
             None => stopped.more_flows == 0,
@@ -61,7 +67,7 @@ impl Named {
 }
 
 impl Premises<'_> {
-    /// The error says why the change must revert. It is kept if there is no error shortly before the end.
+    /// Fails with the reason if the change must revert. The change is kept if the check shortly before the end passes.
     pub(super) fn check(self, moment: Moment<'_>) -> Result<(), Message> {
         if matches!(self.risk, Risk::CutsOffOperator { .. } | Risk::Unknown) && !self.has_probe_succeeded {
             return Err(format!("it {}, and no --probe has succeeded", danger(self.risk)).into());

@@ -1,4 +1,4 @@
-//! Says what is in force after a trial has ended unconfirmed.
+//! Tells the operator what is in force again after a trial has ended unconfirmed.
 //!
 //! "Reverted" alone misleads if the trial was itself a correction: after a reverted `undo`, the mistake is back.
 
@@ -15,7 +15,7 @@ use crate::environment::Environment;
 use crate::facts::consequences;
 use crate::write::plan::PlanRequest;
 
-/// The hosts have four seconds for their answers, and the node then calculates the rows.
+/// Time limit for the plan. The hosts have four seconds for their answers, and the node then calculates the rows.
 const TIME_LIMIT: Duration = Duration::from_secs(if cfg!(debug_assertions) { 30 } else { 15 });
 
 const WITHOUT_PLAN: &str =

@@ -1,4 +1,5 @@
-//! The requests about one trial. Each opens a new connection, because an old one would also work if new ones do not.
+//! Confirms, aborts and polls an open trial. Each request opens a new connection, because an established one would keep working even if the
+//! change blocks new ones.
 
 use std::time::{Duration, Instant};
 
@@ -21,13 +22,13 @@ const DECISION_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time limit for reading the state of a trial.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Reads without an answer, until the operator is told.
+/// After this many failed reads in a row, the operator is told that no member answers.
 const SILENT_READS_MAX: u32 = 3;
 
-/// Between two reads.
+/// The pause between two reads.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The leader marks the trial as expired within this time after the nodes have returned.
+/// The leader marks the trial as expired within this time after the nodes have reverted it.
 const EXPIRY_DELAY: Duration = Duration::from_secs(10);
 
 /// How a trial has ended.
@@ -50,12 +51,12 @@ enum Grounds {
 pub(super) struct RunningTrial<'a> {
     client: &'a Client,
     name: String,
-    /// When all nodes have returned at the latest.
+    /// When all nodes have reverted an unconfirmed trial at the latest.
     end: Instant,
 }
 
 impl<'a> RunningTrial<'a> {
-    /// A trial that a node returned. It has started now or earlier.
+    /// Tracks a trial that has already started. Its end is counted from this call, so it is an upper bound.
     pub(super) fn new(client: &'a Client, trial: &State) -> RunningTrial<'a> {
         let end = Instant::now() + trial.spec.duration() + RETURN_DELAY;
         RunningTrial { client, name: trial.name.clone(), end }
@@ -65,7 +66,7 @@ impl<'a> RunningTrial<'a> {
         &self.name
     }
 
-    /// The time until all nodes have returned.
+    /// The seconds until all nodes have reverted the trial, rounded up.
     pub(super) fn seconds_left(&self) -> u64 {
         self.end.saturating_duration_since(Instant::now()).as_secs_f64().ceil() as u64
     }
@@ -104,7 +105,7 @@ impl<'a> RunningTrial<'a> {
         let request =
             DecisionRequest { trial: &self.name, decision, force: grounds == Grounds::Forced, flags };
 
-        // The refusal of a second member would hide that the first confirmation may still take effect.
+        // Never repeat a confirmation at another member: its refusal would hide that the first request may still take effect.
         let confirms = decision == TrialDecision::Confirm;
         let repeat = if confirms { Repeat::Never } else { Repeat::Allowed };
 

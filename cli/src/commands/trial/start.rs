@@ -1,6 +1,6 @@
 //! Starts a trial for a command with `--confirm`, and waits for the decision.
 //!
-//! All reasons for which the operator could not decide are checked before anything starts.
+//! Before the trial starts, the command checks that the operator will be able to confirm it.
 
 use std::time::Duration;
 
@@ -54,7 +54,7 @@ pub(crate) async fn run(
     run_with(env, client, flags, duration, &examined, changes).await
 }
 
-/// The same for a write in YAML, which first gets the warnings about its effect.
+/// Like `run`, for a write in YAML. It first prints the warnings about the effect, which the planner has already given for a command.
 pub(crate) async fn run_yaml(
     env: &mut Environment,
     flags: &TrialFlags,
@@ -66,7 +66,7 @@ pub(crate) async fn run_yaml(
     run_with(env, client, flags, duration, &examined, changes).await
 }
 
-/// The same for a command that has a [`checked_client`] already.
+/// Like `run`, for a command that has a [`checked_client`] and has examined its changes already.
 pub(crate) async fn run_with(
     env: &mut Environment,
     client: Client,
@@ -95,12 +95,14 @@ pub(crate) async fn run_with(
     }
 }
 
+/// Fails if a `--probe` does not work even before the change.
 pub(crate) async fn check_probes(flags: &TrialFlags) -> Result<(), String> {
     let unreachable =
         |why| format!("{why}; nothing was changed, because this probe must work before the change too");
     probe::connect(&flags.probe).await.map_err(unreachable)
 }
 
+/// Sends the request that starts the trial.
 pub(crate) async fn create(
     client: &Client,
     permit: &dyn Permit,
@@ -145,6 +147,7 @@ pub(crate) async fn follow(
     let trial = RunningTrial::new(client, &created);
     client.outcome().record().trial = Some(started.name.clone());
     client.outcome().record().note_revision(started.revision);
+
     let Ok(nodes) = nodes::wait(client, &created).await else {
         return Ok(report(env, client, &trial, Ended::NoAnswer { may_be_confirmed: false }).await);
     };
@@ -155,6 +158,7 @@ pub(crate) async fn follow(
             .context("the change is ")
             .then("; the trial was ended, and nothing was changed"));
     }
+
     nodes.check_tick(client, started.revision).await;
     in_force(env);
     env.console.print_missing();
@@ -171,7 +175,7 @@ pub(crate) async fn follow(
     if flags.detach {
         return Ok(ExitStatus::Success);
     }
-    // A plan has named the clients that lose access.
+    // Skip this warning if a plan has already named the clients that lose access.
     if flags.probe.is_empty() && !env.console.omits_plan_warnings {
         stopped_flows::warn(env, stopped_flows::find(client, &created).await.as_ref());
     }
@@ -229,6 +233,7 @@ pub(crate) fn checked_client(env: &mut Environment, flags: &TrialFlags) -> Resul
     Ok(client)
 }
 
+/// Fails if nobody could confirm the trial, or if a confirmation would not prove that a new login works.
 fn check_decision(env: &Environment, client: &Client, flags: &TrialFlags) -> Result<(), CommandError> {
     if flags.detach || (flags.keep_if_quiet && (flags.probe.is_empty() || !client.is_ssh_session())) {
         return Ok(());
@@ -293,6 +298,7 @@ fn trial<'a>(duration: Duration, changes: &[&'a Change]) -> TrialRequest<'a> {
     TrialRequest { duration, put, delete }
 }
 
+/// Confirms the trial if no node has refused, skipped or missed it and all probes succeed. Aborts it otherwise.
 async fn decide_by_probes(
     env: &mut Environment,
     trial: &RunningTrial<'_>,

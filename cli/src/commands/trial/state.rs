@@ -1,4 +1,4 @@
-//! A trial as a node returns it.
+//! Reads a Trial object from a node's response. It tolerates unknown values, so that `ctl` can still end a trial on a newer node.
 
 use std::time::Duration;
 
@@ -9,15 +9,15 @@ use serde_json::Value;
 use crate::object;
 use crate::response::decode;
 
-/// Unlike [`Trial`], it accepts the phases and decisions of newer nodes.
+/// The state of one trial. Unlike [`Trial`], it accepts the phases and decisions of newer nodes.
 pub(super) struct State {
     pub(super) name: String,
     /// The revision of its last change.
     pub(super) revision: String,
     pub(super) phase: OpenEnum<TrialPhase>,
-    /// Without the decision.
+    /// The spec, with its field `decision` cleared.
     pub(super) spec: TrialSpec,
-    /// Without the phase.
+    /// The status, with its field `phase` cleared.
     pub(super) status: TrialStatus,
 }
 
@@ -33,7 +33,7 @@ impl State {
         }
     }
 
-    /// An unreadable spec or status is empty: the operator must still be able to end the trial.
+    /// Reads a trial. An unreadable spec or status becomes empty, because the operator must still be able to end the trial.
     pub(super) fn read(trial: &Value) -> State {
         let mut rest = trial.clone();
         let mut take = |pointer| rest.pointer_mut(pointer).map(Value::take).unwrap_or_default();

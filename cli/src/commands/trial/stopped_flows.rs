@@ -1,5 +1,5 @@
-//! The flows that worked before the open trial, and that its rules deny. Unlike [`super::watch`], this includes the clients that
-//! have not tried again.
+//! Warns of the flows that worked before the open trial, and that its rules deny. They come from the traffic records of the hosts. So they
+//! include the clients that have not tried again, while [`super::watch`] shows only real drops.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -17,10 +17,10 @@ use crate::environment::Environment;
 use crate::facts::impact::{flow_count, flow_lines};
 use crate::write::gate::PARTS_OF_TRIAL;
 
-/// The hosts have three seconds for their answers.
+/// Time limit for a query. The hosts have three seconds for their answers.
 const TIME_LIMIT: Duration = Duration::from_secs(4);
 
-/// `None` if the node is older, or does not answer in time.
+/// Asks the node for these flows. `None` if the node is older, or does not answer in time.
 pub(super) async fn find(client: &Client, trial: &State) -> Option<TrafficStatus> {
     let request = ImpactRequest::denied_flows(&trial.name);
     Some(timeout(time_limit(trial), client.query(&request)).await.ok()?.ok()?.flows)

@@ -1,4 +1,5 @@
-//! Asks which connections have stopped working during a trial, and prints each of them once.
+//! Polls the node during a trial for the connections that have stopped working, and prints each of them once. The prompt and
+//! `--keep-if-quiet` use it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,14 +16,14 @@ use crate::environment::Environment;
 use crate::exit::CommandError;
 use crate::views::stopped_working;
 
-/// The hosts have three seconds for their answers, and the node then tests its advice.
+/// Time limit for a query. The hosts have three seconds for their answers, and the node then tests its advice.
 const TIME_LIMIT: Duration = Duration::from_secs(10);
 
 /// The pause between two queries. Each one reaches all hosts, so the pause grows with the cluster.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_PER_HOST: Duration = Duration::from_millis(10);
 
-/// Failed queries in a row, until the operator is told.
+/// The operator is told if more queries than this fail in a row.
 const SILENT_FAILURES_MAX: u32 = 3;
 
 /// Upper limit for the connections that one command prints.
@@ -31,6 +32,7 @@ const PRINTED_MAX: usize = 100;
 /// The response of the node, or why there is none.
 pub(super) type Observation = Result<StoppedWorking, Message>;
 
+/// Paces the queries about one trial, and remembers what was printed.
 pub(super) struct Watch<'a> {
     client: &'a Client,
     trial: &'a str,
@@ -38,6 +40,7 @@ pub(super) struct Watch<'a> {
     next_query: Instant,
     printed_flows: BTreeSet<(String, Key)>,
     printed_hosts: BTreeSet<String>,
+    /// Whether the line about further, unlisted connections was printed.
     has_printed_rest: bool,
     has_printed_failure: bool,
 }
@@ -91,7 +94,7 @@ impl<'a> Watch<'a> {
         observation
     }
 
-    /// The first query of a command that decides by itself. It finds the connected clients, which the later ones leave out.
+    /// The first query of `--keep-if-quiet`. It includes the clients with open connections, which the queries of `next` leave out.
     pub(super) async fn first_for_decision(&mut self) -> Observation {
         sleep_until(self.next_query).await;
 
@@ -104,7 +107,8 @@ impl<'a> Watch<'a> {
         self.query(&ImpactRequest::observed_flows(self.trial, false), limit).await
     }
 
-    /// This query needs a quorum, and its unknown hosts are only those that the change concerns. It includes the connected clients.
+    /// The query on which a decision rests. It includes open connections and needs a quorum. It reports a host as unknown only if the
+    /// change concerns that host.
     pub(super) async fn ask_for_decision(&self, limit: Duration) -> Observation {
         self.query(&ImpactRequest::observed_flows(self.trial, true), limit).await
     }
@@ -121,7 +125,7 @@ impl<'a> Watch<'a> {
         impact.stopped_working.ok_or_else(|| "the node has an older version, or the trial has ended".into())
     }
 
-    /// The lines about the connections and the hosts that no earlier call has had.
+    /// The lines about the stopped connections and the unknown hosts that no earlier call has returned.
     pub(super) fn new_lines(&mut self, stopped: &StoppedWorking) -> Vec<Message> {
         let mut lines = Vec::new();
         for flow in stopped.flows.iter().map(|stopped| &stopped.flow) {

@@ -1,4 +1,5 @@
-//! What Felix 3.32 does not see or does not survive, calculated from the objects of the cluster.
+//! Finds the objects that Felix 3.32, the agent of Calico, would enforce differently or fail to load, for `datastore check-felix`. Where
+//! possible, a finding has replacement objects that both programs enforce alike.
 //!
 //! * Felix reads profiles and workload endpoints from Kubernetes, so it sees none of ours. The profiles of an endpoint become one
 //!   policy in a tier after all others, and workload endpoints become network sets.
@@ -44,7 +45,7 @@ const PROFILE_TIER_ORDER: u32 = 20_000_000;
 /// The label with the number of the list of profiles that an endpoint had.
 const PROFILE_LABEL: &str = "profiles";
 
-/// Finds all such objects.
+/// Finds all objects that Felix does not enforce as written.
 pub(super) fn findings(objects: &Objects) -> Vec<Finding> {
     let policies = objects.policies.iter().filter_map(policy_with_icmp_fault);
     let workloads = objects.workload_endpoints.iter().map(workload_endpoint);
@@ -88,7 +89,7 @@ fn failsafe_with_interface(configuration: &Value) -> Option<Finding> {
     spec.has_failsafe_interfaces().then(|| without_replacement(configuration, why.to_owned()))
 }
 
-/// Felix ignores the annotations and interfaces of rules.
+/// The finding for a policy or a profile whose rules use our extensions. Felix ignores the annotations and interfaces of rules.
 fn with_options(object: &Value) -> Option<Finding> {
     let mut effects = Vec::new();
     for direction in ["ingress", "egress"] {
@@ -157,6 +158,7 @@ fn without_replacement(object: &Value, why: String) -> Finding {
     Finding { object: name(object), why: format!("{why}. There is no replacement"), replacements: Vec::new() }
 }
 
+/// The finding for a policy with an ICMP rule that the kernel refuses from Felix.
 fn policy_with_icmp_fault(policy: &Value) -> Option<Finding> {
     let mut replacement = clean(policy);
     let (mut places, mut is_wider) = (Vec::new(), false);
@@ -221,6 +223,7 @@ fn profiles(objects: &Objects) -> Vec<Finding> {
         if used.iter().all(|profile| *profile == DEFAULT_ALLOW_PROFILE) {
             continue;
         }
+
         let profiles: Vec<&Value> = used
             .iter()
             .filter_map(|used| objects.profiles.iter().find(|profile| object::name(profile) == *used))
@@ -234,6 +237,8 @@ fn profiles(objects: &Objects) -> Vec<Finding> {
             findings.push(Finding { object: name(endpoint), why: why.to_owned(), replacements: Vec::new() });
             continue;
         }
+
+        // The first endpoint with a list of profiles also brings the policy for that list, and the very first one brings the tier.
         let mut replacements = Vec::new();
         let number = match lists.iter().position(|list| *list == used) {
             Some(index) => index + 1,

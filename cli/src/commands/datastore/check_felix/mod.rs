@@ -1,5 +1,5 @@
-//! `datastore check-felix`: finds objects that an unmodified Felix in the same cluster does not see or does not survive, and
-//! proposes replacements that both enforce in the same way.
+//! `datastore check-felix`: finds objects that an unmodified Felix, the agent of Calico, would ignore or fail to load in the same cluster.
+//! It proposes replacements that both programs enforce in the same way.
 
 mod findings;
 
@@ -32,6 +32,7 @@ pub(super) async fn run(args: &CheckFelix, env: &mut Environment) -> Result<Exit
         configurations: list(&client, Kind::FelixConfiguration).await?,
         blocks: object::items(&client.get(&blocks).await?).to_vec(),
     };
+
     let found = findings(&objects);
     if args.replacements {
         let manifests: Vec<String> =
@@ -39,6 +40,7 @@ pub(super) async fn run(args: &CheckFelix, env: &mut Environment) -> Result<Exit
         env.console.out(&manifests.join("---\n"));
         return Ok(ExitStatus::Success);
     }
+
     for finding in &found {
         env.console.out(&format!("{}: {}\n", finding.object, finding.why));
     }

@@ -32,7 +32,7 @@ pub(super) fn split(text: &str) -> Result<Export<'_>, String> {
     };
     let (_cluster_information, addresses) =
         split_at_separator(rest).ok_or("is incomplete: it ends before the assigned addresses")?;
-    // With the line ends of the text before it, an error has the line in the file.
+    // Pad the JSON with empty lines, so that a parse error has the line number in the whole file.
     let lines_before = "\n".repeat(text[..text.len() - addresses.len()].matches('\n').count());
     let addresses: Addresses = serde_json::from_str(&(lines_before + addresses))
         .map_err(|error| format!("has damaged data about assigned addresses: {error}"))?;

@@ -37,10 +37,10 @@ pub(super) async fn run(args: &Import, env: &mut Environment) -> Result<ExitStat
 
     let client = env.client()?;
     keep_addresses_of_hosts(&client, &mut changes).await?;
-    // The summary names these kinds.
+    // Suppress the warnings about kinds without an effect, because the summary names them.
     env.console.warnings().ignore(Kind::ALL.iter().filter_map(|kind| kind.note()));
 
-    // An export has Nodes and other objects that a trial cannot contain.
+    // The import cannot be a trial, because an export has Nodes and other objects that a trial cannot contain.
     let untried = Untried::of_objects(env, &client, &changes).await?;
     let permit: &dyn Permit =
         if args.dry_run { &DryRunOnly } else { &untried.pass(env, Consent::if_dangerous(args.yes))? };
@@ -71,6 +71,7 @@ fn read(args: &Import, env: &mut Environment) -> Result<Vec<Change>, CommandErro
         addresses.extend(export.addresses);
         texts.push((file, export.manifests.to_owned()));
     }
+
     let mut manifests: BTreeMap<ResourceKey, Manifest> = BTreeMap::new();
     for mut manifest in manifest::parse(&texts, args.input.namespace.as_deref())? {
         let target = manifest.target.clone();
@@ -85,6 +86,7 @@ fn read(args: &Import, env: &mut Environment) -> Result<Vec<Change>, CommandErro
         }
         manifests.insert(target, manifest);
     }
+
     let manifests: Vec<Manifest> = manifests.into_values().collect();
     manifest::warn(&manifests, &mut env.console);
     let change = |manifest: &Manifest| (manifest.target.clone(), Change::of_manifest("apply", manifest));
@@ -104,7 +106,7 @@ pub fn read_export(text: &str) -> Result<usize, String> {
     Ok(manifests.map_err(|error| error.to_string())?.len() + export.addresses.len())
 }
 
-/// Adds the fields of existing Nodes. Each host has written its addresses there.
+/// Merges each imported Node into the stored one, to keep the addresses that its host has written there.
 async fn keep_addresses_of_hosts(client: &Client, changes: &mut [Change]) -> Result<(), CommandError> {
     let nodes = client.get(&collection_path(Kind::Node, None)).await?;
     for node in object::items(&nodes) {
@@ -150,6 +152,7 @@ fn summary(changes: &[Change], hosts: &BTreeSet<String>) -> String {
             }
         };
     }
+
     let endpoints = changes.iter().filter(|change| change.target.kind == Kind::HostEndpoint);
     let nodes = endpoints.filter_map(|change| change.object.pointer("/spec/node").and_then(Value::as_str));
     let missing: BTreeSet<&str> = nodes.filter(|node| !hosts.contains(*node)).collect();
@@ -160,6 +163,7 @@ fn summary(changes: &[Change], hosts: &BTreeSet<String>) -> String {
             missing.join(", ")
         );
     }
+
     let uses_profiles = |change: &Change| !object::array(&change.object, "/spec/profiles").is_empty();
     if changes.iter().any(uses_profiles) && !changes.iter().any(|change| change.target.kind == Kind::Profile)
     {
