@@ -1,7 +1,7 @@
-//! The short form of the number of a change.
+//! Prints and parses the short form of a change number, which is the number of a revision in `history`.
 //!
-//! After a recovery or a restore, numbers have up to 13 digits, because they must be higher than all that the lost hosts have used. So
-//! `history` shows only the last digits, as in `..990007`. This form stands for the latest change whose number ends with them.
+//! After a recovery or a restore, numbers have up to 13 digits, because they must be higher than any number that the lost hosts have used.
+//! So `history` shows only the last digits, as in `..990007`. This form stands for the latest change whose number ends with them.
 
 use std::str::FromStr;
 
@@ -37,7 +37,8 @@ pub(crate) fn complete(digits: u64, current: u64) -> Option<u64> {
     Some(current - current.checked_sub(digits)? % MODULUS)
 }
 
-/// The form for a person. An old change keeps its full number, because a later one could soon end with the same digits.
+/// Formats `number` for a person, in the short form if it is long and recent. An old change keeps its full number, because a later one
+/// could soon end with the same digits.
 pub(crate) fn shorten(number: u64, current: u64) -> String {
     let is_recent = current.checked_sub(number).is_some_and(|age| age < MODULUS / 10);
 

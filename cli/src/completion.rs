@@ -29,7 +29,7 @@ use crate::{fleet, object};
 const VARIABLE: &str = "APPLIANCE_COMPLETE";
 /// The variable with the index of the completed word. Without it, the last word is completed.
 const INDEX_VARIABLE: &str = "_CLAP_COMPLETE_INDEX";
-/// A node that answers later would block the shell for too long.
+/// Time limit for asking the node, so that the shell is not blocked for long.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The commands whose first arguments are a kind and names.
 const COMMANDS: [&str; 6] = ["get", "describe", "delete", "edit", "patch", "label"];
@@ -67,7 +67,7 @@ pub fn script(shell: &str, names: &[&str]) -> Option<String> {
     String::from_utf8(script).ok()
 }
 
-/// Each command of `ctl` also works without that word.
+/// Adds the commands of `ctl` to the top level, because each also works without that word.
 fn with_commands_of_ctl(appliance: Command) -> Command {
     let Some(ctl) = appliance.find_subcommand("ctl").cloned() else { return appliance };
     let commands: Vec<Command> = ctl
@@ -84,7 +84,7 @@ fn with_commands_of_ctl(appliance: Command) -> Command {
     appliance.args(flags.cloned()).subcommands(commands)
 }
 
-/// Hidden options are offered only if nothing else fits, for example after `--`.
+/// Hides all options, so that the shell offers them only if nothing else fits, for example after `--`.
 fn hide_options(command: Command) -> Command {
     command
         .disable_help_flag(true)
@@ -92,6 +92,7 @@ fn hide_options(command: Command) -> Command {
         .mut_subcommands(hide_options)
 }
 
+/// Attaches a completer to each argument that takes a kind, an object name or a `Topic`.
 fn with_completers(ctl: Command) -> Command {
     let ctl = hide_options(ctl);
     let words = |word: &OsStr| words(&previous_words(), &word.to_string_lossy());
@@ -153,7 +154,7 @@ fn values(topics: &[Topic], word: &str) -> Vec<CompletionCandidate> {
     candidates(values.into_iter().collect(), word)
 }
 
-/// A shell inserts a name without quotes, so each has the spelling that needs none.
+/// The service names of this machine, each in a spelling that needs no quotes, because a shell inserts it without any.
 pub(crate) fn service_names() -> Vec<String> {
     let names = Vec::from_iter(Services::of_this_machine().names().into_iter().map(services::key));
     names.into_iter().filter(|name| quoted(name) == *name).collect()

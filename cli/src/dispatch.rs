@@ -16,7 +16,7 @@ use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::summary::Verb;
 
-/// Runs one command.
+/// Runs one command. With `--sever`, it then ends the open connections that the change denies.
 pub(crate) async fn run(command: Command, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let severs = command.severs();
     env.console.lacking_flags = advice::lacking_flags(&command);
@@ -31,7 +31,7 @@ pub(crate) async fn run(command: Command, env: &mut Environment) -> Result<ExitS
     }
 }
 
-/// The large futures are boxed, because an unoptimised build gives each arm its own space on the stack.
+/// Calls the function for the command. The large futures are boxed, because an unoptimised build gives each arm its own space on the stack.
 async fn run_verb(command: Command, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     match command {
         Command::Protect(args) => Box::pin(firewall::protect::protect(&args, env)).await,

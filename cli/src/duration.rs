@@ -1,4 +1,4 @@
-//! Durations on the command line (`90s`, `1h30m`, `500ms`, `30d`) and in tables.
+//! Parses the durations on the command line (`90s`, `1h30m`, `500ms`, `30d`), and formats durations for tables.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
     timeout.ok_or_else(|| "must be a duration of at most 24h; examples are 90s and 5m".to_string())
 }
 
-/// `0s`, `90s` or `3d`.
+/// Formats an age in one unit: `0s`, `90s` or `3d`.
 pub(crate) fn age(seconds: u32) -> String {
     if seconds == 0 { "0s".to_owned() } else { humanize(u64::from(seconds) * 1_000) }
 }

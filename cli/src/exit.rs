@@ -19,7 +19,7 @@ pub(crate) enum ExitStatus {
     Failure,
     /// A change on trial was not confirmed, and the stored policy is in force.
     NotConfirmed,
-    /// No member answers during a trial. All nodes return by themselves.
+    /// No member answers during a trial. Each node reverts the change by itself.
     NoAnswer,
 }
 

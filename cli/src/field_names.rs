@@ -1,4 +1,5 @@
-//! The fields of each kind, from the same definitions that the API serves: for `explain`, and for suggestions.
+//! Looks up the fields of a kind in its OpenAPI definition, the same one that the API serves. `explain` describes them, and errors about an
+//! unknown field suggest a similar name.
 
 use appliance_resources::{Kind, definition};
 use serde_json::Value;

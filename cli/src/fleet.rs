@@ -1,4 +1,4 @@
-//! The hosts of the cluster with their labels, for commands that take `role=web` in place of names, and for the completion.
+//! Lists the hosts of the cluster with their labels, for commands that take `role=web` in place of names, and for shell completion.
 //!
 //! The copy of one node is enough for this, so it also works without a quorum.
 
@@ -25,7 +25,7 @@ pub(crate) async fn hosts(client: &Client) -> Result<BTreeMap<String, Labels>, C
         hosts.insert(object::name(&node).to_owned(), decode(&node["metadata"]["labels"]).unwrap_or_default());
     }
 
-    // Rules go by the labels of the protection, which an operator can change without those of the Node.
+    // For a protected host, rules match the labels of its HostEndpoint. An operator can change those without changing the Node.
     hosts.extend(protected(client).await?);
     Ok(hosts)
 }

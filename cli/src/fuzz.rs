@@ -1,4 +1,4 @@
-//! The parsers of `ctl` without files and without a cluster, for the fuzz targets of the binary.
+//! Entry points for the fuzz targets. Each feeds arbitrary input to a parser of `ctl`, without files and without a cluster.
 
 use std::path::{Path, PathBuf};
 
@@ -52,9 +52,10 @@ pub fn import(bytes: &[u8]) {
     }
 }
 
-/// With this file, the bytes are the output of nft.
+/// The file name for which the importer runs nft, so that the bytes are parsed as the output of nft.
 const SCRIPT: &str = "nftables.conf";
 
+/// A fake host that returns the same bytes for every file and every program.
 struct Everywhere<'a>(&'a [u8]);
 
 impl System for Everywhere<'_> {

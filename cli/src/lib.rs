@@ -1,5 +1,7 @@
 //! `appliance ctl`: the administrator's command line. It is a client of the Kubernetes API that every node serves.
-//! `protect`, `allow`, `block` and `status` need no manifest. The other commands have the verbs, tables, messages and exit codes of calicoctl, so that scripts written for calicoctl keep working.
+//!
+//! The everyday commands, such as `protect`, `allow`, `block` and `status`, need no manifest. The commands for manifests have the verbs,
+//! tables, messages and exit codes of calicoctl, so that scripts written for calicoctl keep working.
 //!
 //! # What scripts can rely on
 //!
@@ -206,7 +208,7 @@ fn execute(args: Args, env: &mut Environment) -> u8 {
     }
 }
 
-/// The exit code of an error. It must not look like an answer of the command.
+/// The exit code of an error. It is 2 for the commands in which 1 is a regular answer, such as "denied".
 fn failure_code(command: Option<&str>) -> u8 {
     if matches!(command, Some("diff" | "trace" | "test")) { 2 } else { 1 }
 }

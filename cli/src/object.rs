@@ -1,5 +1,5 @@
-//! Objects as JSON: their namespace, and which metadata fields a request, an update, an export or a comparison
-//! contains.
+//! Helpers for API objects in the form of `serde_json::Value`. They read fields, choose the namespace, and decide which metadata a request,
+//! an update, an export or a comparison contains.
 //!
 //! All commands use these functions, so that `apply`, `replace`, `label`, `patch` and `diff` treat every field alike.
 

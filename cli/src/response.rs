@@ -1,4 +1,5 @@
-//! Reads a response into a type. Commands keep the JSON for `-o json`, which also shows the fields of newer nodes.
+//! Decodes the JSON response of a node into a Rust type. A command keeps the JSON itself for `-o json`, which then also shows the fields of
+//! newer nodes.
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -9,7 +10,8 @@ pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ClientError> 
     serde_json::from_slice(body).map_err(invalid)
 }
 
-/// Reads JSON that is parsed already. It goes through text, because serde compiles the code of a type again for each kind of source.
+/// Decodes JSON that is parsed already. It goes through text to keep the binary small: serde would compile the code of each type a second
+/// time for `Value`.
 pub(crate) fn decode<T: DeserializeOwned>(response: &Value) -> Result<T, ClientError> {
     parse(&text(response)?)
 }

@@ -26,7 +26,7 @@ const OFFLINE: Offline = Offline {
 };
 
 thread_local! {
-    /// Building the parser takes longer than most commands.
+    /// The clap parser is cached, because building it takes longer than most commands.
     static PARSER: RefCell<clap::Command> = RefCell::new(Calicoctl::command());
 }
 
@@ -41,7 +41,7 @@ pub struct Output {
     pub err: String,
 }
 
-/// Runs a command whose arguments have no blanks.
+/// Runs `line` as the arguments of `ctl` against the node at `socket`. The line is split as by a shell, and `input` is standard input.
 ///
 /// # Panics
 /// After a usage error.

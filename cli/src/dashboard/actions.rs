@@ -1,4 +1,4 @@
-//! The commands behind the buttons of the page.
+//! Runs the commands behind the buttons of the web page.
 //!
 //! Each command is a `ctl` process of its own. So it has the checks of the terminal, and a confirmation has a new connection. The page
 //! sends a rule as data, which [`rules`] checks. For any other command it sends words, and only those in [`COMMANDS`] and [`FLAGS`]
@@ -26,6 +26,7 @@ use crate::environment::terminal::PAGE_VARIABLE;
 use crate::error::ClientError;
 use crate::write::gate;
 
+/// The flags that make a command a trial and return at once. Another button then keeps or reverts it.
 const ON_TRIAL: [&str; 3] = ["--confirm", "10m", "--detach"];
 
 /// The commands besides those for rules, each with the flags with which it makes its change at once and asks nothing.
@@ -39,7 +40,7 @@ const COMMANDS: [(&str, &[&str]); 7] = [
     ("rollback", &["--now"]),
 ];
 
-/// None of these names a file, a URL or another cluster, and none skips a check.
+/// The flags that the page may send. None of them names a file, a URL or another cluster, and none skips a check.
 const FLAGS: &str =
     "--for= --reason= --list= --label= --allow= --ssh-from= --ssh-port= --remove --observe --restricted";
 
@@ -116,7 +117,8 @@ impl Actions {
         Ok(Preview { record, needs_trial })
     }
 
-    /// The rules can have changed since the preview, so a change without a trial is checked again.
+    /// Makes a change, or starts its trial. The rules can have changed since the preview, so a direct change is checked again. If it fails
+    /// that check or needs a trial, the result is the new preview.
     async fn run(&self, command: &[&str], on_trial: bool) -> io::Result<Value> {
         let (_, direct) = COMMANDS.into_iter().find(|(name, _)| *name == command[0]).unwrap_or_default();
         let yes: &[&str] = if command[0] == "protect" { &["--yes"] } else { &[] };
@@ -131,6 +133,7 @@ impl Actions {
         self.json(command, &[yes, direct].concat(), "").await
     }
 
+    /// Starts a trial that enforces a staged policy.
     async fn enforce(
         &self,
         client: &Client,
@@ -159,7 +162,8 @@ impl Actions {
         Ok(json!(self.record(command, flags, input).await?))
     }
 
-    /// The error is that of standard error, which has the words for people. Output that is no record is an error too.
+    /// Runs `ctl` with `--json` and reads its result. The error is taken from standard error, which has the wording for people. Output that
+    /// cannot be parsed is an error too.
     async fn record(&self, command: &[&str], flags: &[&str], input: &str) -> io::Result<Record> {
         let (start, operands) = split_operands(command);
         let output = self.ctl(&[start, flags, &["--json"], operands].concat(), input).await?;
@@ -234,7 +238,7 @@ fn split_operands<'a>(words: &'a [&'a str]) -> (&'a [&'a str], &'a [&'a str]) {
     words.split_at(words.iter().position(|word| *word == "--").unwrap_or(words.len()))
 }
 
-/// The node names the risks for everybody, and the warnings those for the user of the page.
+/// Why a change must be a trial. `of_node` has the reasons that apply to everybody, and `warnings` those for the user of the page.
 fn reasons_for_trial(of_node: Option<Vec<String>>, warnings: &[CommandWarning]) -> Vec<String> {
     let mut found = match of_node {
         Some(reasons) => Vec::from_iter(reasons.into_iter().map(|reason| (Risk::NarrowsSsh, reason))),

@@ -1,4 +1,4 @@
-//! The difference and the plan of a revision or a trial.
+//! Describes a revision or a trial for the web page: the diff of its objects, and its plan, which says what it opens and closes.
 
 use appliance_planner::as_command::{self, Line};
 use appliance_planner::facts::Facts;
@@ -21,7 +21,7 @@ use crate::object;
 use crate::response::decode;
 use crate::write::change::deletion_of;
 
-/// The objects and the lines of each that a difference shows.
+/// Upper limits for the objects in a diff, and for the lines of each object.
 const OBJECTS_MAX: usize = 50;
 const LINES_MAX: usize = 200;
 
@@ -134,7 +134,8 @@ fn changed_lines(before: &str, after: &str) -> Vec<Value> {
     lines
 }
 
-/// The object of a trial only carries other changes.
+/// Converts the changes for `as_command`, which describes them as commands. A Trial object is left out, because it only carries other
+/// changes.
 fn with_commands(changes: &[Changed]) -> Vec<as_command::Change> {
     let line =
         |object: &Option<Value>| Line::of(&AnyResource::from_value(object.clone()?, Unknown::Keep).ok()?);

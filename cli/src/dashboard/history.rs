@@ -1,4 +1,5 @@
-//! The history in the words of `history` on a terminal, and without the changes that the nodes make by themselves.
+//! The list of changes for the web page. It has the wording of `history` on a terminal, and omits the changes that the nodes make by
+//! themselves.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,8 @@ use crate::views::history::{actions, is_bookkeeping, reason, who};
 /// The revisions in one request to the node.
 const PAGE_REVISIONS: &str = "25";
 
-/// The requests for one response. If they find too few changes by people, the page offers the older ones.
+/// Upper limit for the requests to the node for one response. If they find too few changes by people, the web page offers to load older
+/// ones.
 const PAGES_MAX: usize = 40;
 
 /// At least `limit` changes if there are so many, and the token for the older ones. The query can also have `search` and `continue`.
@@ -43,7 +45,7 @@ pub(super) async fn list(client: &Client, query: &str) -> Result<Value, ClientEr
     Ok(json!({"entries": entries, "older": token}))
 }
 
-/// The node reads its own copy, which needs no quorum.
+/// Reads one page of revisions from the node's own copy, which needs no quorum.
 async fn read_page(client: &Client, token: &str, search: Option<&str>) -> Result<Value, ClientError> {
     let query = [
         ("limit", Some(PAGE_REVISIONS)),

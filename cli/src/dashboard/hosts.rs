@@ -1,4 +1,4 @@
-//! What the forms for one host must know: its SSH clients, and the plan of its removal.
+//! The data for two forms of the web page: the SSH options of a protected host, and the preview of the removal of a host.
 
 use appliance_planner::purge;
 use appliance_protocol::members::{Removal, Removed};

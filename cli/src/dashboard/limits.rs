@@ -1,4 +1,4 @@
-//! Reads a request of the page, and refuses one that is too large or too deep with a message that says so.
+//! Reads a request from the web page, and refuses one that is too large or too deeply nested, with a message that names the limit.
 
 use std::io;
 
@@ -9,13 +9,13 @@ use serde_json::Value;
 
 use crate::error::{ApiError, ClientError};
 
-/// The node accepts this size from every user.
+/// Upper limit for a body. The node accepts this size from every user.
 const BODY_BYTES_MAX: usize = 8 * 1_024 * 1_024;
 
-/// The levels of arrays and objects in a body. The node and the JSON parser accept more.
+/// Upper limit for the nesting of arrays and objects in a body. The node and the JSON parser accept more.
 const DEPTH_MAX: usize = 64;
 
-/// The path with its query. The node closes a connection whose request has a much longer head.
+/// Upper limit for the path with its query. The node closes a connection whose request has a much longer head.
 const ADDRESS_BYTES_MAX: usize = 8 * 1_024;
 
 /// An error that the page gets with this status.
@@ -38,7 +38,7 @@ pub(super) fn address(uri: &Uri) -> Result<&str, ClientError> {
     Ok(address)
 }
 
-/// Reads to the end even if the body is too large, because a browser reads no response before it has sent everything.
+/// Reads a JSON body. It reads to the end even if the body is too large, because a browser reads no response before it has sent everything.
 pub(super) async fn json(mut body: Incoming) -> Result<Value, ClientError> {
     let mut bytes = Vec::new();
     let mut size = 0_usize;

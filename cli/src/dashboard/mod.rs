@@ -1,7 +1,7 @@
 //! `dashboard`: serves the web page on loopback, with the rights of the caller.
 //!
-//! The files in `page` are the page. `requests` decides which requests are its own, and forwards those for the API within the `limits`.
-//! The other modules have what the API does not:
+//! The folder `page` has the HTML, CSS and JavaScript. `requests` authenticates and routes each request, and forwards those for the API
+//! within the `limits`. The other modules add what the API does not offer:
 //!
 //! - `history`, `tables` and `trace` add the words of the terminal.
 //! - `changes` has the difference and the plan of a change.
@@ -44,8 +44,8 @@ use crate::exit::{CommandError, ExitStatus};
 
 const CONNECTIONS_MAX: usize = 64;
 
-/// A client sends one request at a time, and a browser sends up to six. With fewer clients, a query that waits for a silent host would
-/// delay the status of the cluster, and the page would report that the node does not answer.
+/// The number of API clients. Each sends one request at a time, and a browser sends up to six. With fewer clients, a query that waits for a
+/// silent host would delay the status of the cluster, and the page would report that the node does not answer.
 const CLIENTS: usize = 6;
 
 /// The pause after a connection could not be accepted.
@@ -57,14 +57,17 @@ pub(crate) async fn run(args: &Dashboard, env: &mut Environment) -> Result<ExitS
     let clients = clients.collect::<Result<Vec<_>, _>>()?;
     let client = &clients[0];
 
-    // A wrong socket or kubeconfig is easier to understand here than on the page.
+    // Test the connection first, because a wrong socket or kubeconfig is easier to understand here than on the page.
     client.get(appliance_protocol::path::STATUS).await?;
+
     let port = args.port.unwrap_or(0);
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))
         .await
         .and_then(|listener| Ok((listener.local_addr()?, listener)));
     let (address, listener) = listener
         .map_err(|error| format!("cannot listen on 127.0.0.1:{port}: {error}; choose another --port"))?;
+
+    // The page sends this secret with each API request, which keeps other users of this machine out.
     let mut secret = [0; 16];
     getrandom::fill(&mut secret).map_err(|error| format!("cannot make a secret: {error}"))?;
     let secret = format!("{:032x}", u128::from_ne_bytes(secret));
@@ -116,7 +119,7 @@ async fn facts(env: &Environment, client: &Client) -> Value {
     json!({"confirmsTrials": !client.is_local(), "earlierTrial": earlier_trial, "services": service_names()})
 }
 
-/// Without a desktop, `xdg-open` would start a text browser in this terminal.
+/// Opens the page in a browser, but only on a desktop. Elsewhere, `xdg-open` would start a text browser in this terminal.
 fn open_browser(url: &str) {
     if ["DISPLAY", "WAYLAND_DISPLAY"].into_iter().any(|name| std::env::var_os(name).is_some()) {
         // The address is printed anyway.

@@ -1,4 +1,5 @@
-//! Adds the rules as data to the responses of a 0.5.0 node, which sends only their commands. The buttons of the page need the data.
+//! Compatibility of the web page with a node of version 0.5.0. Such a node describes a rule only by its command line, but the buttons of
+//! the page need the rule as data. So this file parses the command, and adds the field that a current node sends.
 
 use appliance_planner::rule_command::RuleCommand;
 use clap::CommandFactory;

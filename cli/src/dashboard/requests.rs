@@ -1,4 +1,6 @@
-//! Answers the requests of the page, and refuses those of other websites and other users of this machine.
+//! Routes the HTTP requests of the web page: serves its files, and forwards a fixed list of reads and queries to the node.
+//!
+//! A check of `Host` and `Origin` refuses other websites. The secret in the printed address keeps out other users of this machine.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -55,7 +57,7 @@ const READS: [&str; 5] = [
 /// The query whose response gets the tables of `status`.
 const WITH_ACCESS: &str = "/apis/appliance/v1/exposures?view=true&access=true";
 
-/// The addresses to which the page sends queries, besides that of its traces. None of them may store anything.
+/// The queries that the page may post, besides its traces. None of them may store anything.
 const QUERIES: [&str; 9] = [
     WITH_ACCESS,
     ExposureRequest::PATH,
@@ -68,7 +70,7 @@ const QUERIES: [&str; 9] = [
     identity::PATH,
 ];
 
-/// Longer than a calculation of a node.
+/// Time limit for one request. It is longer than any calculation of a node.
 const TIME_LIMIT: Duration = Duration::from_secs(45);
 
 macro_rules! files {
@@ -131,7 +133,7 @@ impl Server {
             };
             return response(StatusCode::OK, r#type, Bytes::from_static(content.as_bytes()));
         }
-        // The time that a comparison of hashes takes says nothing about the secret.
+        // Compare hashes, so that the time of the comparison says nothing about the secret.
         if request.headers().get(SECRET).map(Sha256::digest) != Some(Sha256::digest(&self.secret)) {
             return error(StatusCode::FORBIDDEN, "open the address that `appliance dashboard` has printed");
         }
@@ -196,7 +198,8 @@ impl Server {
     }
 }
 
-/// The response stays JSON, so that the page also gets the fields of a newer node.
+/// Forwards a query, and adds the fields that the page needs. The response stays JSON, so that the page also gets the fields of a newer
+/// node.
 async fn query(client: &Client, request: &PageQuery) -> Result<Value, ClientError> {
     let mut response = client.query(request).await?;
 
@@ -219,8 +222,8 @@ async fn cluster_status(client: &Client) -> Result<Value, ClientError> {
     Ok(json!(status))
 }
 
-/// Whether the browser has the page from this machine. Another name can point here too, and then its website could read the answers.
-/// The port can differ, because of `ssh -L`.
+/// Whether the request comes from our own page, by its `Host` and `Origin`. Another name can resolve to this machine too (DNS rebinding),
+/// and its website could then read the responses. Any port is accepted, because of `ssh -L`.
 fn is_own(headers: &HeaderMap) -> bool {
     let Some(host) = headers.get("host").and_then(|host| host.to_str().ok()) else { return false };
     let name =

@@ -1,4 +1,5 @@
-//! The rules that the page shows and sends. Both are data, and only this file turns them into words.
+//! Turns a rule from the web page into arguments of `ctl`, and gives the rules that the page shows their titles. The page handles rules
+//! only as JSON, such as `{"allow": {"ports": ["443/tcp"]}}`, and never builds their command lines.
 
 use appliance_planner::rule_command::RuleCommand;
 use serde::Deserialize;
@@ -74,7 +75,8 @@ pub(super) fn add_titles(status: &mut Value) {
     }
 }
 
-/// Refuses each field that would not reach `ctl`, because a rule without it could open more. A newer node can send such a field.
+/// Decodes a rule, and refuses each field that would not reach `ctl`, because the rule could open more without it. A newer node can send
+/// such a field.
 fn checked(value: &Value) -> Result<RuleCommand, String> {
     let rule = RuleCommand::deserialize(value).map_err(|error| error.to_string())?;
     let allowed = match rule {

@@ -1,6 +1,7 @@
-//! Turns the tables and plans of a node into the words of the terminal, so that the page has no wording of its own.
+//! Renders the port tables and the plans in a node's response for the web page. It uses the wording of the terminal, so that the page needs
+//! none of its own.
 //!
-//! The words go into a field `shown`, and replace the data from which they are made.
+//! The rendered text goes into a new field `shown`, and the raw data from which it was made is removed.
 
 use appliance_analysis::access::{AccessTable, Unknown};
 use appliance_analysis::exposure::HostExposure;
@@ -35,7 +36,7 @@ pub(super) fn add_plan(status: &mut Value) {
     add_plan_without(status, None);
 }
 
-/// The same, but the plan leaves out one host.
+/// Like `add_plan`, but the plan leaves out `host`.
 pub(super) fn add_plan_without(status: &mut Value, host: Option<&String>) {
     let Ok(mut impact) = decode::<ImpactStatus>(status) else { return };
 

@@ -1,4 +1,5 @@
-//! Lets a trace on the page take what `trace` takes, and answer in the words of the terminal.
+//! The trace form of the web page, which asks whether a client can reach a server. It accepts service names and labels as the command
+//! `trace` does, and answers in the wording of the terminal.
 
 use appliance_analysis::tracer::Question;
 use appliance_protocol::queries::trace::received::TraceStatus;
@@ -19,7 +20,8 @@ use crate::views::trace::{Asked, closest, rule_rows};
 
 pub(super) const PATH: &str = "/apis/appliance/v1/traces?lagging=true";
 
-/// Sends a Trace, and adds a field `shown` to its status and to each of its halves.
+/// Sends a Trace, and adds the rendered text as a field `shown` to its status and to each of its halves. A half is the evaluation at one
+/// endpoint on the packet's way.
 pub(super) async fn ask(client: &Client, mut request: Value) -> Result<Value, ClientError> {
     let from = text(&request, "/spec/from");
     let to = trace::with_port_number(&text(&request, "/spec/to"), &Services::of_this_machine());
