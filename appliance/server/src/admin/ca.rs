@@ -23,7 +23,7 @@ use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::response;
 
-/// The leader may change the record at the same time.
+/// How often `rotate` tries its write, which fails if the leader changes the CA's record at the same time.
 const ATTEMPTS: usize = 5;
 
 pub(crate) async fn get(api: &Api) -> Answer {
@@ -32,6 +32,7 @@ pub(crate) async fn get(api: &Api) -> Answer {
     Ok(response::json(StatusCode::OK, &status(cluster, &record.value)?))
 }
 
+/// Begins a rotation, forces its next step or finishes it, and responds with the new state.
 pub(crate) async fn rotate(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let request: Rotate = decode(body)?;
     let cluster = api.cluster();
@@ -42,6 +43,7 @@ pub(crate) async fn rotate(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         if next == current.value {
             return Ok(response::json(StatusCode::OK, &status(cluster, &next)?));
         }
+
         let put = record_store::put(current.key.clone(), &next)?;
         let action = match (request.finish, current.value.phase) {
             (true, _) => "finished the rotation of the CA",
@@ -75,7 +77,7 @@ fn step(
     Ok(match cluster.keyring.seal() {
         Some(seal) if is_forced => rotation::force(cluster, record, members, seal, call.now)?,
         Some(seal) => rotation::begin(cluster, record, seal, call.now)?,
-        // Only a member with the key of the next CA knows that it is not lost.
+        // This member has no CA keys. It can force only a step without a next CA, because it cannot tell whether that CA's key is lost.
         None if is_forced && record.next.is_none() => {
             ca_rotation::advance(record, members, true).unwrap_or_else(|| record.clone())
         }

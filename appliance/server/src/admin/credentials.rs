@@ -1,7 +1,10 @@
 //! `/cluster/credentials`: client certificates and bearer tokens.
 //!
-//! Each has a record, whose deletion revokes it. Without a quorum, a certificate is revoked together with the credential of its
-//! creator. Only the response to the request that creates a credential contains its key or token.
+//! Each credential has a record in the store, and deleting the record revokes it. Only the response to the request that creates a
+//! credential contains its key or token.
+//!
+//! The *anchor* of a certificate names the record on which its validity depends. Without a quorum, no record can be written, so a new
+//! certificate is anchored to the credential of its creator, and is revoked together with that credential.
 
 use appliance_cluster::access::caller::{Anchor, Caller, Proof};
 use appliance_cluster::access::role::Role;
@@ -42,7 +45,7 @@ const USER_BYTES_MAX: usize = 64;
 /// A new secret, the certificates of the trusted CAs, and when the secret expires.
 type Issued = (Secret, String, OffsetDateTime);
 
-/// A credential without its hash.
+/// Converts a record to its form in the API, which omits the hash.
 pub(crate) fn info(credential: CredentialRecord) -> CredentialInfo {
     let CredentialRecord { id, hash, user, role, created, expires, created_by, .. } = credential;
     let kind = Some(if hash.is_empty() { CredentialKind::Certificate } else { CredentialKind::Token });
@@ -58,6 +61,7 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let user = request.user.clone().unwrap_or_else(|| request.role.clone());
     check_user(&user)?;
     let lifetime = lifetime(request.ttl_seconds, TTL_DEFAULT, TTL_MAX)?;
+
     // Everything that can fail comes before the write, because only this response contains the credential.
     let servers = servers(api.cluster())?;
     let created = whole_seconds(call.now);
@@ -73,6 +77,7 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         origin: call.caller.provenance.origin,
         other: Other::new(),
     };
+
     let (secret, ca, expires) = match request.kind {
         CredentialKind::Certificate => certificate(api, call, record, &role, request.csr.as_deref()).await?,
         CredentialKind::Token if request.csr.is_some() => {
@@ -131,7 +136,7 @@ fn servers(cluster: &ClusterHandle) -> Result<Vec<String>, ApiError> {
     Ok(addresses.iter().map(|address| format!("https://{address}")).collect())
 }
 
-/// Refuses names that are reserved for nodes and for root.
+/// Refuses a user name that is malformed, or reserved for nodes and local users such as root.
 fn check_user(user: &str) -> Result<(), ApiError> {
     let is_printable = user.chars().all(|c| !c.is_control() && !c.is_whitespace());
     if user.is_empty() || user.len() > USER_BYTES_MAX || !is_printable {
@@ -144,6 +149,7 @@ fn check_user(user: &str) -> Result<(), ApiError> {
     Ok(())
 }
 
+/// Issues a client certificate, and stores its record if the cluster has a quorum. `request` is the client's certificate signing request.
 async fn certificate(
     api: &Api,
     call: &Call<'_>,
@@ -152,7 +158,7 @@ async fn certificate(
     request: Option<&str>,
 ) -> Result<Issued, ApiError> {
     let cluster = api.cluster();
-    // An administrator may need a certificate to repair the cluster.
+    // This must also work without a quorum, because an administrator may need a certificate to repair the cluster.
     let has_quorum = match cluster.records.catch_up().await {
         Err(error) if !error.is_temporary() => return Err(error.into()),
         result => result.is_ok(),
@@ -161,6 +167,7 @@ async fn certificate(
         true => (None, Anchor::Credential(record.id.clone())),
         false => anchor_of_creator(cluster, call.caller)?,
     };
+
     let profile = Profile::Client {
         user: &record.user,
         group: role.group(),
@@ -174,6 +181,7 @@ async fn certificate(
         .get_local::<CaRecord>(&records::ca_key())?
         .map(|ca| rotation::current_fingerprint(&ca.value));
     let record = CredentialRecord { expires: issued.expires, ca: ca.unwrap_or_default(), ..record };
+
     if has_quorum {
         store(api, call, &record, "certificate").await?;
     } else {
@@ -185,6 +193,7 @@ async fn certificate(
         let warning = "the cluster has no quorum, so this certificate is not listed, and ends with the credential that has created it";
         call.warnings.add([warning.to_owned()]);
     }
+
     let id = has_quorum.then_some(record.id);
     Ok((
         Secret::Certificate { id, certificate: issued.certificate, key: issued.key },
@@ -193,7 +202,7 @@ async fn certificate(
     ))
 }
 
-/// The URI and the anchor with which a certificate ends when the credential of the caller does.
+/// Returns the member URI and the anchor that make a new certificate valid only as long as the caller's own credential.
 fn anchor_of_creator(cluster: &ClusterHandle, caller: &Caller) -> Result<(Option<String>, Anchor), ApiError> {
     Ok(match &caller.proof {
         Proof::Token(token) => (None, Anchor::Credential(token.id.clone())),
@@ -213,6 +222,7 @@ async fn token(api: &Api, call: &Call<'_>, record: CredentialRecord) -> Result<I
     Ok((Secret::Token { id: record.id, token: token.to_string() }, ca, record.expires))
 }
 
+/// Writes the record of a new credential. `kind` names it in the audit log, such as "bearer token".
 async fn store(api: &Api, call: &Call<'_>, record: &CredentialRecord, kind: &str) -> Result<(), ApiError> {
     let existing = api.cluster().records.list::<CredentialRecord>(records::CREDENTIALS).await?;
     let then = delete_expired(&existing, call.now.min(api.cluster().housekeeping_clock.now()));

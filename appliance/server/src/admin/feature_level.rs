@@ -1,4 +1,7 @@
-//! `POST /cluster/feature-level`: raises the feature level without the members that do not answer.
+//! `POST /cluster/feature-level`: raises the feature level without waiting for the members that are unreachable.
+//!
+//! The feature level says which features the cluster may use, and normally rises when all members are upgraded. A member that is too old
+//! for the new level keeps its last ruleset until its upgrade.
 
 use std::collections::BTreeSet;
 

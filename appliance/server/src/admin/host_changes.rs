@@ -1,4 +1,5 @@
-//! The changes in the history that were made with the credentials of some hosts.
+//! Lists the changes in the history that were made with the credentials of given hosts. The responses to `member restrict` and `member
+//! remove --stolen` include this list, so that the administrator can review the changes.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,8 @@ use tokio::task::coop::consume_budget;
 use crate::api::Api;
 use crate::verbs::revisions::outline_spec;
 
-/// One line for each of the newest `limit` changes, and one that counts the others. It has no reasons, which a thief may have written.
+/// Returns one line for each of the newest `limit` changes that came from `origins`, and a last line that counts the older ones. The lines
+/// omit the reason that the author gave, because a thief may have written it.
 pub(super) async fn list(
     api: &Api,
     origins: &BTreeSet<MemberId>,
@@ -23,7 +25,7 @@ pub(super) async fn list(
         consume_budget().await;
         let Some(outline) = history.outline(revision)? else { continue };
         let (_, Provenance { origin, .. }) = Provenance::from_source(&outline.author.source);
-        // Each node joins, and reports about itself.
+        // Skip the changes from other hosts, and the routine writes of the node itself: its join and its reports.
         if origin.is_none_or(|origin| !origins.contains(&origin))
             || outline.author.name.starts_with("system:node:")
         {
@@ -44,7 +46,7 @@ pub(super) async fn list(
     Ok(lines)
 }
 
-/// A heading with indented lines. Empty without lines.
+/// Formats a heading with indented lines below it. The message is empty if there are no lines.
 pub(super) fn section(heading: &str, lines: impl IntoIterator<Item = impl Into<Message>>) -> Message {
     let lines = Message::join(lines, "\n  ");
     if lines.is_empty() { lines } else { Message::from(format!("\n{heading}:\n  ")).then(lines) }

@@ -19,12 +19,14 @@ use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::response::json;
 
-/// Previews wait for each other, and not for the threads that examine the changes of administrators.
+/// Lets only one preview be calculated at a time, so that joining hosts do not occupy the threads that examine the changes of
+/// administrators.
 static PREVIEWS: Semaphore = Semaphore::const_new(1);
 
 /// How long a preview waits for its turn.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
+/// Admits a node. A member without the key of the CA cannot issue the node's certificate, and forwards the request.
 pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &[u8]) -> Answer {
     let cluster = api.cluster();
     if cluster.keyring.seal().is_none() {
@@ -37,13 +39,13 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &[u8]) -> Answer {
     Ok(json(StatusCode::OK, &joined?))
 }
 
-/// Any member can answer, because no certificate is issued.
+/// Returns the policy and the objects that the node would get. Any member can respond, because no certificate is issued.
 pub(crate) async fn preview(api: &Api, call: &Call<'_>, body: &[u8]) -> Answer {
     let cluster = api.cluster();
     let (member, writes) = match api.join_service.preview(call.caller, body, call.now).await {
         Ok(planned) => planned,
         Err(refusal) if matches!(refusal.code(), (429 | 500.., _)) => return Err(refusal.into()),
-        // A replica would pass the join on, and its own clock may be wrong.
+        // A replica would forward the real join, and its own clock may be wrong. So a member of the Raft group decides on the refusal.
         Err(_) if cluster.keyring.seal().is_none() && !call.is_forwarded() => {
             return Ok(json(StatusCode::OK, &forward(cluster, PREVIEW_PATH, body).await?));
         }

@@ -59,7 +59,7 @@ pub(crate) async fn replace(api: &Api, call: &Call<'_>, name: &str, body: &Bytes
     cluster.records.catch_up().await?;
     let old = cluster.records.members_local()?.into_iter().find(|member| member.name == name);
 
-    // A script may repeat the command.
+    // Succeed if the new host has joined already, because a script may repeat the command.
     if let Some(member) =
         old.as_ref().filter(|member| replacement::fingerprint(name, &member.key) == fingerprint)
     {
@@ -82,7 +82,8 @@ pub(crate) async fn replace(api: &Api, call: &Call<'_>, name: &str, body: &Bytes
     Ok(response::warn(response::json(StatusCode::OK, &Done::new(message)), &[end]))
 }
 
-/// Two devices from one image can have the same name, and the first one must not lose its place to the second.
+/// Refuses to replace a member that is still connected. Two devices from one disk image can have the same name, and the first one must not
+/// lose its place to the second.
 pub(super) async fn check_is_silent(api: &Api, old: &MemberRecord) -> Result<(), ApiError> {
     let reports = host_reports::of_leader(api.cluster()).await?;
     let reports = reports.ok_or_else(|| unavailable("the leader does not answer; try again"))?;
@@ -97,7 +98,8 @@ pub(super) async fn check_is_silent(api: &Api, old: &MemberRecord) -> Result<(),
     Err(conflict(why))
 }
 
-/// Records a change of the Raft group, which has no transaction.
+/// Writes the audit entry for a change of the Raft group, and builds the response. Such a change has no transaction that could carry the
+/// entry.
 async fn audited(api: &Api, call: &Call<'_>, member: &MemberRef, action: &str, result: &str) -> Answer {
     api.cluster().records.audit(&call.author()?, &format!("{action} {member}")).await;
     changed(member, format!("{member} {result}"))

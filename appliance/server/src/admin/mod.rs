@@ -2,8 +2,9 @@
 //!
 //! [`cluster_route`] parses the path and checks the role of the client. This file calls the handler.
 //!
-//! A new command needs its types in `resources/protocol`, its route and role in `request/cluster_route.rs`, a handler in this folder, and
-//! a row in `auth/matrix_tests.rs`. If it can change the rules of a host, it also needs a plan in [`plans`]. In `cli`, it needs arguments in `src/args/cluster.rs` and a file in `src/commands/cluster`.
+//! A new command needs its types in `resources/protocol`, its route and role in `request/cluster_route.rs`, a handler in this folder, and a
+//! row in `auth/matrix_tests.rs`. If it can change the rules of a host, it also needs a plan in [`plans`]. In `cli`, it needs arguments in
+//! `src/args/cluster.rs` and a file in `src/commands/cluster`.
 
 pub(crate) mod ca;
 pub(crate) mod credentials;
@@ -56,7 +57,7 @@ use crate::request::cluster_route::{self, Access, ClusterTarget};
 use crate::response::body::{self, ApiBody, RequestBody};
 use crate::{enforcement, queries, response};
 
-/// Enough for a certificate request. Unauthenticated clients can send requests to join.
+/// Size limit of a request body. It is enough for a certificate request, and small because unauthenticated clients can ask to join.
 const REQUEST_BYTES_MAX: usize = 64 * 1024;
 
 /// Answers a request below `/cluster/`.
@@ -66,7 +67,7 @@ pub(crate) async fn respond<B: RequestBody>(
     target: &ClusterTarget,
     body: B,
 ) -> Answer {
-    // A restricted host cannot ask the others, whoever its client is.
+    // A restricted host may not send requests to the other nodes, so it refuses a ping whatever the role of its client.
     let is_cut_off = api.cluster().restricted && *target == ClusterTarget::Ping;
     if is_cut_off || !cluster_route::allows(call.caller, target) {
         let message =
@@ -75,9 +76,11 @@ pub(crate) async fn respond<B: RequestBody>(
             if target.access() == Access::Admin { message + ": this needs the role admin" } else { message };
         return Err(Status::forbidden_path(message).into());
     }
+
     let limit =
         if *target == ClusterTarget::Questions { questions::REQUEST_BYTES_MAX } else { REQUEST_BYTES_MAX };
     let body = body::read_up_to(body, limit).await?;
+
     match target {
         ClusterTarget::ListTokens => list_records(api, records::TOKENS, tokens::info).await,
         ClusterTarget::CreateToken => tokens::create(api, call, &body).await,
@@ -125,7 +128,7 @@ pub(crate) async fn respond<B: RequestBody>(
     }
 }
 
-/// Lists all records below `prefix`.
+/// Lists all records below `prefix`. `info` converts each to its form in the API.
 async fn list_records<T: DeserializeOwned, I: Serialize>(
     api: &Api,
     prefix: &str,
@@ -146,7 +149,7 @@ async fn create_record<T: Serialize>(
     mut then: Vec<Op>,
 ) -> Result<(), ApiError> {
     then.push(record_store::put(key.clone(), record)?);
-    // A credential that was revoked during the request must not leave another one.
+    // The caller's own credential or host may be revoked during the request. The write then fails, so that no new credential remains.
     let is_unrevoked = match &call.caller.provenance {
         Provenance { credential: Some(id), .. } => Some(Compare::Exists { key: records::credential_key(id) }),
         Provenance { origin, .. } => origin.map(|id| Compare::Absent { key: records::removed_key(id) }),
@@ -173,7 +176,7 @@ async fn revoke(api: &Api, call: &Call<'_>, key: Key, then: Vec<Op>, name: &str)
     }
 }
 
-/// An expired token can be revoked too, because an approval would still admit its holder.
+/// Revokes a join token. An expired token can be revoked too, because an approval would still admit its holder.
 async fn revoke_token(api: &Api, call: &Call<'_>, id: &str) -> Answer {
     let store = &api.cluster().records;
     store.catch_up().await?;

@@ -13,7 +13,7 @@ use crate::call::Call;
 use crate::response;
 
 pub(crate) fn post(api: &Api, call: &Call<'_>) -> Answer {
-    // A removed node does not learn that credentials were revoked.
+    // Only root at the local socket is trusted, because a removed node does not learn that credentials were revoked.
     if !call.caller.is_at_socket() {
         return Err(Status::forbidden_path("only root on this host can open it".to_owned()).into());
     }
@@ -23,10 +23,12 @@ pub(crate) fn post(api: &Api, call: &Call<'_>) -> Answer {
             Message::from("this host is a member of its cluster; run ").mention_in_quotes("leave --open");
         return Err(conflict(message));
     }
+
     if !left_open::is_set(&cluster.data_dir) {
         left_open::set(&cluster.data_dir, cluster.member).map_err(Status::internal)?;
         cluster.restart.request(format!("{} has opened this host", call.caller.name()));
     }
+
     let state = api.options.report.borrow().state;
     let has_old_rules = matches!(state, EnforcementState::WaitingForSync | EnforcementState::Failed);
     let open = !cluster.restart.is_requested() && !has_old_rules;

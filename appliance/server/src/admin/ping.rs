@@ -18,7 +18,7 @@ use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::response;
 
-/// The longest time limit.
+/// Upper limit for the time that a client can ask this node to wait for the other nodes.
 pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
 pub(crate) async fn ping(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
@@ -28,16 +28,19 @@ pub(crate) async fn ping(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         let reason = "some members have a version without this command; upgrade them first";
         return Err(ApiError::new(409, Some(Reason::Conflict), reason.to_owned()));
     }
+
     let time_limit = Duration::from_millis(request.timeout_ms).min(TIMEOUT_MAX);
     if cluster.records.raft().status().is_replica {
         if call.is_forwarded() {
             return Err(unavailable("this node is not in the Raft group any more").into());
         }
-        // Only a member of the Raft group has connections to the others. It needs the whole time limit if a node does not answer.
+        // Forward the ping, because only a member of the Raft group has connections to all nodes. That member uses up the whole time limit
+        // if a node is silent, so wait twice as long for it.
         let answer: Value =
             cluster.ask_group(&cluster.client_tls(), path::PING, body, time_limit * 2).await?;
         return Ok(response::json(StatusCode::OK, &answer));
     }
+
     let nodes = cluster.records.members_local()?.into_iter().map(|member| member.name).collect();
     let (ask, start) = (AskNodes { question: Question::Ping, nodes, time_limit }, Instant::now());
     let answers = ask.send_directly(cluster).await?;

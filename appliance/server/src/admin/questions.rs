@@ -1,4 +1,5 @@
-//! `POST /cluster/questions`: asks the nodes for a replica, which has no connections to them.
+//! `POST /cluster/questions`: sends a query to other nodes on behalf of a replica, and returns their responses. Only the members of the
+//! Raft group have connections to all nodes.
 
 use appliance_agent::questions::ask_nodes::{AskNodes, QUESTION_BYTES_MAX};
 use appliance_registry::error::unavailable;

@@ -1,4 +1,4 @@
-//! Finds a site whose loss would cost the cluster its quorum.
+//! Finds a site whose loss would cost the cluster its quorum, for the cluster status. A site is a value of the host label `site`.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,8 @@ use appliance_storage::{Fatal, Reader};
 /// The label that names the site of a host.
 const SITE_LABEL: &str = "site";
 
-/// `None` also if no host is known to be at another site, because then nothing would be left that needs the quorum.
+/// Returns the site without whose voters there is no quorum. Returns `None` if there is no such site, or if no host is known to be at
+/// another site: then its loss would leave nothing that needs the quorum.
 pub(super) fn find(reader: &Reader, status: &ClusterStatus) -> Result<Option<String>, Fatal> {
     let site_of = |member: &MemberStatus| -> Result<Option<String>, Fatal> {
         Ok(labels_of_host(reader, &member.name)?.remove(SITE_LABEL))

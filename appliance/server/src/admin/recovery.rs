@@ -1,5 +1,7 @@
-//! `POST /cluster/recover` and `POST /cluster/reseed`. Both write a request to the data directory and restart the
-//! node. The node then recovers, or replaces its data, before it opens the store.
+//! The two repairs of a member. `POST /cluster/recover` makes it a new cluster of its own after the quorum is lost. `POST /cluster/reseed`
+//! replaces its data by a copy from the other members.
+//!
+//! Both write a request to the data directory and restart the node, which does the work before it opens the store.
 
 use std::time::Duration;
 
@@ -30,6 +32,7 @@ pub(crate) async fn recover(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer 
     }
     check_quorum_lost(&cluster.records.raft().status(), cluster.tick, cluster.member.0, request.force)
         .map_err(conflict)?;
+
     // Raft's connections can fail while the API of the other members still answers.
     let identity = node_identity::load(&cluster.data_dir).map_err(Status::internal)?;
     let identity = identity.ok_or_else(|| Status::internal("this node has no identity file"))?;
@@ -41,6 +44,7 @@ pub(crate) async fn recover(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer 
             .then(" shows the cause");
         return Err(conflict(message));
     }
+
     recover::request(&cluster.data_dir).map_err(Status::internal)?;
     cluster.restart.request(format!("recovery, {}", requested_by(call)));
     accepted("this member restarts as the only member of a new cluster, with its current data")
@@ -52,6 +56,7 @@ pub(crate) fn reseed(api: &Api, call: &Call<'_>) -> Answer {
     if cluster.removed {
         return Err(conflict(reseed::REMOVED));
     }
+
     let (mut status, connections) = (cluster.records.raft().status(), cluster.transport.connections());
     // A voter that has just stopped still has a recent contact, but no connection.
     status.peers.retain(|id, _| {
@@ -59,6 +64,7 @@ pub(crate) fn reseed(api: &Api, call: &Call<'_>) -> Answer {
     });
     check_others_have_majority(&status, cluster.tick, cluster.member.0, &cluster.node_name)
         .map_err(conflict)?;
+
     let reason = requested_by(call);
     reseed::request(&cluster.data_dir, &reason).map_err(Status::internal)?;
     cluster.restart.request(format!("replacing the data of this member, {reason}"));
@@ -80,6 +86,7 @@ fn check_quorum_lost(status: &RaftStatus, tick: Duration, own: u64, force: bool)
         return Err("the cluster has a quorum; to remove lost members, use \"appliance ctl member remove\""
             .to_owned());
     }
+
     let answering = |voters: &[u64]| {
         voters.iter().filter(|voter| **voter == own || is_alive(status, tick, **voter)).count()
     };
@@ -117,6 +124,7 @@ fn check_others_have_majority(
             "this member has the only copy of the data; use \"appliance ctl snapshot restore\"".to_owned()
         );
     }
+
     let reachable = others.iter().filter(|voter| is_alive(status, tick, **voter)).count();
     let needed = status.voters.len() / 2 + 1;
     if others.len() < needed {
@@ -127,6 +135,7 @@ fn check_others_have_majority(
             status.voters.len()
         ));
     }
+
     // A replica has no contact with the voters, so only the check of the quorum applies to it.
     if reachable < needed && !status.is_replica {
         return Err(format!(

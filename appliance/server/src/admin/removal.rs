@@ -1,4 +1,5 @@
-//! `POST /cluster/removals`: removes the hosts with some names, with a label, or with a long silence.
+//! `POST /cluster/removals`: removes several hosts, selected by name, by label or by how long they have been silent. With `purge`, it also
+//! deletes the objects of each host.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! `POST /cluster/members/…/restrict` and `unrestrict`.
+//! `POST /cluster/members/…/restrict` and `unrestrict`. A restricted host enforces the policy, but cannot change it for the cluster.
 
 use appliance_cluster::members::{restriction, theft};
 use appliance_cluster::records::{self, TokenRecord};
@@ -12,9 +12,10 @@ use super::members::changed;
 use crate::api::{Answer, Api};
 use crate::call::Call;
 
-/// Enough to recognise the scripts of a host.
+/// How many changes of the host the response lists. This is enough to recognise the scripts that write there.
 const CHANGES_MAX: usize = 10;
 
+/// Restricts a member. The response says what is left to do about the keys, tokens and scripts on that host.
 pub(crate) async fn restrict(api: &Api, call: &Call<'_>, member: &str, body: &Bytes) -> Answer {
     let (Preview { dry_run }, cluster) = (decode(body)?, api.cluster());
     let member = restriction::find(cluster, member).await?;
@@ -25,6 +26,7 @@ pub(crate) async fn restrict(api: &Api, call: &Call<'_>, member: &str, body: &By
     if !dry_run {
         restriction::restrict(cluster, &call.author()?, &member).await?;
     }
+
     let mut message = Message::from(format!(
         "{member} {} restricted: it enforces policy, reports about itself, and root can only read there. Its admin.kubeconfig \
          is not valid any more, and it listens on no port.",
@@ -35,6 +37,7 @@ pub(crate) async fn restrict(api: &Api, call: &Call<'_>, member: &str, body: &By
         message += Message::from(format!("\nOld copies of its disk may have {had}. To make them harmless: "))
             .ctl("ca rotate");
     }
+
     for token in cluster.records.list_local::<TokenRecord>(records::TOKENS)? {
         let TokenRecord { id, restricted, used_by, origin, .. } = token.value;
         if origin == Some(member.id)
@@ -43,6 +46,7 @@ pub(crate) async fn restrict(api: &Api, call: &Call<'_>, member: &str, body: &By
             message += Message::from("\nA join token may be on its disk: ").ctl(format!("token revoke {id}"));
         }
     }
+
     let changes =
         host_changes::list(api, &theft::ids_of_host(&cluster.records, member.id)?, CHANGES_MAX).await?;
     message += section(

@@ -1,7 +1,10 @@
 //! `POST /cluster/resume`: the hosts that keep their last rules, because the cluster has lost changes, follow the cluster again.
 //!
-//! A host is first protected again if the cluster has lost its protection too. Only then does its record tell it to go on.
-//! The same record ends the report of a host that has followed by itself, and has lost rules.
+//! A *held* host keeps its last rules, because the store lacks changes that the host has enforced, as after a restore. If the store also
+//! lacks the host's protection, this handler restores that first. It then marks the host as resumed in its member record, which tells the
+//! host to enforce the store again.
+//!
+//! Some hosts have followed the store by themselves, and only report the rules that they have lost. The same mark ends that report.
 
 use appliance_cluster::members::membership::{self, MemberRef};
 use appliance_cluster::records::{MemberRecord, record_store};
@@ -63,7 +66,7 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
             continue;
         }
 
-        // A restricted host can report nonsense, which must not stop the others.
+        // A restricted host can send an invalid report, so the failure of one host must not stop the others.
         let result = resume(api, call, &member, lost).await;
         has_failed |= result.is_err();
         lines.push(result.unwrap_or_else(|error| {
@@ -99,6 +102,7 @@ async fn reports(api: &Api) -> Result<Vec<(MemberRecord, HostStatus)>, ApiError>
         .collect())
 }
 
+/// The hosts that follow the store and report lost rules, unless an operator has accepted the loss.
 fn losses(reports: &[(MemberRecord, HostStatus)]) -> Vec<(MemberRef, LostRules)> {
     let loss = |(member, report): &(MemberRecord, HostStatus)| {
         Some((MemberRef::from(member), lost_changes::unaccepted_loss(member, report)?.clone()))
@@ -107,7 +111,7 @@ fn losses(reports: &[(MemberRecord, HostStatus)]) -> Vec<(MemberRef, LostRules)>
     reports.iter().filter_map(loss).collect()
 }
 
-/// The names of the hosts that may still return by themselves.
+/// The names of the hosts that have not returned since a restore, and may still do so by themselves.
 fn awaited(api: &Api) -> Result<Vec<String>, ApiError> {
     let absent =
         if api.cluster().is_restored()? { api.cluster().records.absent_local()? } else { Vec::new() };
@@ -115,12 +119,13 @@ fn awaited(api: &Api) -> Result<Vec<String>, ApiError> {
     Ok(absent.into_iter().map(|host| host.value.name).collect())
 }
 
+/// Selects the hosts that keep their last rules and are not resumed yet.
 fn held(reports: Vec<(MemberRecord, HostStatus)>) -> Vec<(MemberRecord, LostChanges)> {
     let mut held = Vec::new();
     for (member, HostStatus { lost_changes: lost, .. }) in reports {
         let Some(mut lost) = lost.filter(|lost| member.resumed != Some(lost.last_change)) else { continue };
 
-        // Other labels could open ports of other hosts to a restricted one.
+        // A restricted host is not trusted with other labels, because they could open ports of other hosts to it.
         if member.restricted
             && let Some(kept) = &mut lost.protection
         {
@@ -139,7 +144,7 @@ fn preview(held: &[(MemberRecord, LostChanges)]) -> ResumePreview {
     ResumePreview::new(&hosts, opens.collect())
 }
 
-/// Returns the line for the operator.
+/// Lets one held host follow the cluster again, and returns its line of the response.
 async fn resume(
     api: &Api,
     call: &Call<'_>,
@@ -162,7 +167,7 @@ async fn resume(
     Ok(Message::from(format!("{} {state}.", member.name)).then(note))
 }
 
-/// Returns what the operator must know about the protection, as sentences that continue a line.
+/// Restores the protection of a host if the store lacks it. Returns a note about that, which continues the host's line of the response.
 async fn protect_again(
     api: &Api,
     call: &Call<'_>,
@@ -181,7 +186,7 @@ async fn protect_again(
     })
 }
 
-/// One request makes several writes, and the store applies each request id only once.
+/// The author with a new request id. One request makes several writes, and the store applies each request id only once.
 fn author(call: &Call<'_>) -> Result<Author, ApiError> {
     Ok(Author { request: Some(record_store::new_request_id()), ..call.author()? })
 }

@@ -42,10 +42,12 @@ pub(crate) async fn get(api: &Api, call: &Call<'_>) -> Answer {
     })?;
     api.registry.wait_until_fresh(if local { Freshness::Any } else { Freshness::Latest }).await?;
     audit(api, call, local).await?;
+
     let reader = api.registry.reader().clone();
     let snapshot = tokio::task::spawn_blocking(move || reader.snapshot()).await;
     let snapshot = snapshot.map_err(Status::internal)?.map_err(ApiError::from)?;
     let revision = snapshot.history_hash().revision.0;
+
     let mut response = http::Response::new(stream(snapshot, permit));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
@@ -56,7 +58,8 @@ pub(crate) async fn get(api: &Api, call: &Call<'_>) -> Answer {
     Ok(response)
 }
 
-/// Records the download before it begins. That of the local copy must not wait for a quorum.
+/// Writes the audit entry before the download begins. With `local`, the entry is written in the background, because that download must not
+/// wait for a quorum.
 async fn audit(api: &Api, call: &Call<'_>, local: bool) -> Result<(), ApiError> {
     let (records, author) = (api.cluster().records.clone(), call.author()?);
     let action = format!("downloaded a snapshot from {}", api.options.node_name);

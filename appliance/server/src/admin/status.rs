@@ -50,17 +50,20 @@ pub(crate) async fn get(api: &Api, call: &Call<'_>) -> Answer {
             add_expired_protections(api, &mut status)?;
             add_trust_of_removed_hosts(api.cluster(), &mut status)?;
             add_awaited_hosts(api.cluster(), &mut status)?;
+
             if StatusFlags::parse(call.query).view {
                 let stored = api.registry.policy().await?;
                 status.idle_rules =
                     queries::calculate(move |_| UnmetNeeds::find(&stored.policy).idle_rules()).await?;
             }
             status.quorum_site = quorum_site::find(api.registry.reader(), &status)?;
+
             let Usage { bytes, limit_bytes, oldest_revision, oldest_time, complete_revision } =
                 api.registry.history().usage()?;
             let oldest_time = oldest_time.map(rfc3339);
             let history =
                 Some(History { bytes, limit_bytes, oldest_revision, oldest_time, complete_revision });
+
             status.policy_revision = Some(host_reports::last_policy(&api.registry)?);
             let head = api.registry.reader().history_hash();
             let (revision, history_hash) = (Some(head.revision.0), Some(head.hash.to_string()));
@@ -69,13 +72,14 @@ pub(crate) async fn get(api: &Api, call: &Call<'_>) -> Answer {
     }
 }
 
+/// The reduced status for a caller with the certificate of the node `name`.
 fn for_node(
     cluster: &ClusterHandle,
     caller: &Caller,
     name: &str,
     status: ClusterStatus,
 ) -> Result<QuorumStatus, ApiError> {
-    // The authentication has accepted the certificate, so this cluster takes over the hosts of the one that it names.
+    // If the accepted certificate names another cluster, this cluster has taken over that cluster's hosts.
     let of_caller = caller.member.as_deref().and_then(member_cluster).map(|number| format!("{number:032x}"));
     let recovered_from = of_caller.filter(|id| *id != cluster.cluster_id).or(cluster.recovered_from.clone());
 
@@ -84,7 +88,8 @@ fn for_node(
     Ok(QuorumStatus { is_caller_approved, ..QuorumStatus::new(status, recovered_from, is_replaced) })
 }
 
-/// Tells a host with an old certificate how it can be admitted, and raises an alarm for it. A removed host must ask for that.
+/// Returns the refusal for a host with an old certificate, which says how the host can be admitted again, and raises an alarm. A host that
+/// this cluster has removed gets the refusal only if its query asks for it. Returns `None` for all other callers.
 pub(crate) fn refuse_returning_host(api: &Api, call: &Call<'_>) -> Result<Option<ApiError>, ApiError> {
     let cluster = api.cluster();
     let Some(host) = ReturningHost::of_caller(cluster, call.caller)? else { return Ok(None) };
@@ -95,7 +100,7 @@ pub(crate) fn refuse_returning_host(api: &Api, call: &Call<'_>) -> Result<Option
     Ok(Some(api.join_service.refuse(&host, call.caller)?.into()))
 }
 
-/// The advice for a removed host must not give it more trust than it had.
+/// Adds whether each removed host was restricted, so that the advice for its return does not give it more trust than it had.
 fn add_trust_of_removed_hosts(cluster: &ClusterHandle, status: &mut ClusterStatus) -> Result<(), ApiError> {
     for (name, tombstone) in cluster.records.last_removed_local()? {
         if let Some(was_restricted) = tombstone.value.was_restricted()
@@ -125,7 +130,7 @@ fn add_awaited_hosts(cluster: &ClusterHandle, status: &mut ClusterStatus) -> Res
     Ok(())
 }
 
-/// This node knows the state of its own host also without a leader, which has the reports.
+/// Adds the state of this node's own host, which is known even without the leader that collects the reports.
 fn add_own_state(api: &Api, status: &mut ClusterStatus) {
     let report = api.options.report.borrow().clone();
     let host = LocalHost { name: &api.cluster().node_name, report: &report, reader: api.registry.reader() };
@@ -137,14 +142,15 @@ fn add_own_state(api: &Api, status: &mut ClusterStatus) {
     }
 }
 
-/// A host reports the stored name of a rule that another program overrules, but the user knows the command.
+/// Adds a title to each rule that another program, such as Docker, overrules. The host reports the stored name of the rule, but the user
+/// knows it by its command.
 fn add_titles_of_rules(api: &Api, status: &mut ClusterStatus) {
     let read = |key: &ResourceKey| {
         let record = api.registry.reader().get(&Key::from(key.path())).ok()??;
         stored::decode(key, &record.value).ok()
     };
 
-    // All hosts with Docker can have the same problem, and a rule can be large.
+    // Describe each rule only once: all hosts with Docker can have the same problem, and a rule can be large.
     let mut described = BTreeMap::new();
     for state in status.members.iter_mut().filter_map(|member| member.host_state.as_mut()) {
         for problem in state.drop_problems.iter_mut().take(DROP_PROBLEMS_MAX) {
@@ -173,6 +179,7 @@ fn add_expired_protections(api: &Api, status: &mut ClusterStatus) -> Result<(), 
     Ok(())
 }
 
+/// The basic status, from Raft, the member records and the reports of the hosts.
 pub(crate) async fn status(api: &Api) -> Result<ClusterStatus, ApiError> {
     let cluster = api.cluster();
     let (raft, reader) = (cluster.records.raft().status(), cluster.records.reader());
@@ -221,8 +228,8 @@ fn waits_for_data(cluster: &ClusterHandle) -> String {
     )
 }
 
-/// What the nodes have reported last, by member id. The leader knows it. Without an answer, this node returns what it has received
-/// itself.
+/// The last report of each node, by member id. The leader has all reports. If it does not respond, this node returns those that it has
+/// received itself.
 async fn hosts(api: &Api) -> Result<Hosts, ApiError> {
     let cluster = api.cluster();
     if feature_level::of_cluster(cluster.records.reader())? < REPLICAS {
@@ -231,7 +238,8 @@ async fn hosts(api: &Api) -> Result<Hosts, ApiError> {
     Ok(host_reports::of_leader(cluster).await?.unwrap_or_else(|| host_reports::received(cluster)))
 }
 
-/// `GET /cluster/hosts`. A host behind a load balancer cannot choose the leader, so another member asks for it.
+/// `GET /cluster/hosts`: the reports of all hosts. A client behind a load balancer cannot choose the leader, so any member fetches them
+/// from the leader.
 pub(crate) async fn get_hosts(api: &Api, call: &Call<'_>) -> Answer {
     let hosts = if call.is_forwarded() { None } else { host_reports::of_leader(api.cluster()).await? };
     Ok(json(StatusCode::OK, &hosts.unwrap_or_else(|| host_reports::received(api.cluster()))))

@@ -15,10 +15,10 @@ use super::{decode, status};
 use crate::api::{Answer, Api};
 use crate::call::Call;
 
-/// Changes that the response lists.
+/// Upper limit for the changes of the stolen host that the response lists.
 const CHANGES_MAX: usize = 200;
 
-/// Hosts of the same token that the response lists. A fleet may share one.
+/// Upper limit for the listed hosts that have joined with the same token. A whole fleet may share one token.
 const HOSTS_MAX: usize = 10;
 
 pub(crate) async fn remove(api: &Api, call: &Call<'_>, member: &str, body: &Bytes) -> Answer {
@@ -26,11 +26,12 @@ pub(crate) async fn remove(api: &Api, call: &Call<'_>, member: &str, body: &Byte
     let (cluster, author, member) = (api.cluster().clone(), call.author()?, member.to_owned());
     let (theft, failures) = match dry_run {
         true => (Theft::examine(&cluster, &member).await?, Vec::new()),
-        // The work must not end with the connection, whose own credential may be revoked.
+        // The work runs in its own task. It must continue if the connection closes, and it may revoke the caller's own credential.
         false => tokio::spawn(async move { Theft::contain(&cluster, &author, &member).await })
             .await
             .map_err(Status::internal)??,
     };
+
     let is = if dry_run { "will be" } else { "is" };
     let mut message = Message::from(format!(
         "{} {is} removed, and its certificates {} not valid any more.",
@@ -41,6 +42,7 @@ pub(crate) async fn remove(api: &Api, call: &Call<'_>, member: &str, body: &Byte
     let revoked = tokens.chain(theft.credentials.iter().map(|credential| describe(&credential.value)));
     message +=
         section(&format!("What it has joined with, or was created with its rights, {is} revoked"), revoked);
+
     let admitted = match theft.spares_admitted {
         true => {
             "These hosts have joined with its tokens, like the one that answers. They keep their rights; remove those that you do not know"
@@ -55,6 +57,7 @@ pub(crate) async fn remove(api: &Api, call: &Call<'_>, member: &str, body: &Byte
     let newest = theft.same_token.iter().take(HOSTS_MAX).cloned();
     message +=
         section("The newest hosts that have joined with the same token; check that you know them", newest);
+
     let changes = host_changes::list(api, &theft.suspects, CHANGES_MAX).await?;
     if changes.is_empty() {
         message += "\nThe history has no change that was made with its rights. It does not reach back before a recovery, and older \
@@ -76,12 +79,13 @@ pub(crate) async fn remove(api: &Api, call: &Call<'_>, member: &str, body: &Byte
     changed(&theft.host, message.then("\n").then(unrecorded_note()))
 }
 
-/// What the end of the rotation will cut off.
+/// Explains the rotation of the CA that follows the theft, and lists the hosts and credentials that its end will cut off.
 async fn rotation(api: &Api, theft: &Theft) -> Result<Message, ApiError> {
     let status = status::status(api).await?;
     let missing = status.missing().filter(|member| member.name != theft.host.name).map(|member| &member.name);
     let absent = status.not_returned.iter().map(|host| &host.name).filter(|name| **name != theft.host.name);
     let hosts = missing.chain(absent).map(|name| format!("host {name}, unless it connects before"));
+
     let mut credentials = api.cluster().records.list_local::<CredentialRecord>(records::CREDENTIALS)?;
     credentials.retain(|credential| {
         credential.value.hash.is_empty()
@@ -90,6 +94,7 @@ async fn rotation(api: &Api, theft: &Theft) -> Result<Message, ApiError> {
     let credentials = credentials.iter().map(|credential| describe(&credential.value));
     let cut_off =
         hosts.chain(credentials).chain(["each copy of an admin.kubeconfig, and each join token".to_owned()]);
+
     let when =
         if api.cluster().records.has_level(RESTRICTIONS)? { "" } else { " when all members are upgraded" };
     Ok(Message::from(

@@ -49,7 +49,8 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         return Ok(response::json(StatusCode::OK, &preview));
     }
 
-    // This first copy is used only if the node crashes during the join. It may then lack the last writes.
+    // Save the host's own objects before the join, and again after it. This first copy is used only if the node crashes in between. It may
+    // then lack the last writes, so it is marked as able to open the host.
     own.can_open = true;
     let save = |own: Handover| {
         handover::save(&cluster.data_dir, &api.registry, &own, request.keep_rules).map(|()| own)
@@ -81,7 +82,8 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     Ok(response::json(StatusCode::ACCEPTED, &switched))
 }
 
-/// Credentials must not be enough to delete a cluster. A removed node does not even learn of their revocation.
+/// Admits only root at the local socket. Credentials must not be enough to delete a cluster's data, and a removed node does not even learn
+/// of their revocation.
 pub(super) fn check_is_root(call: &Call<'_>) -> Result<(), ApiError> {
     if call.caller.is_at_socket() {
         return Ok(());
@@ -101,7 +103,8 @@ pub(super) fn choose_name(api: &Api, request: &mut Switch) -> Result<String, Api
     api.options.join.name(request.node_name.as_deref()).map_err(conflict)
 }
 
-/// The node is in the cluster of the token already. The request only completes or gives up the handover of its rules.
+/// Handles a repeated join, in which the node is already a member of the token's cluster. The request can only complete or give up the
+/// handover of the host's own rules.
 async fn repeat(api: &Api, request: &Switch, token: &TokenRecord) -> Answer {
     let cluster = api.cluster();
     if cluster.records.members_local()?.len() == 1 {

@@ -33,7 +33,7 @@ const TTL_MAX: Duration = Duration::days(30);
 /// A token for restricted hosts can be part of a disk image, because it gives no rights over the cluster.
 const RESTRICTED_TTL_MAX: Duration = Duration::days(3_650);
 
-/// A shorter silence can be a reboot.
+/// Lower limit for `--ephemeral`, the silence after which a host is removed. A shorter silence can be a reboot.
 const EPHEMERAL_SECONDS_MIN: u64 = 60;
 
 /// Upper limit for join tokens.
@@ -47,7 +47,7 @@ const LABELS_MAX: usize = 64;
 /// The only role that a token can have.
 const ROLE: &str = "node";
 
-/// A token without its hash.
+/// Converts a record to its form in the API, which omits the hash.
 pub(crate) fn info(token: TokenRecord) -> TokenInfo {
     let TokenRecord {
         id,
@@ -105,12 +105,14 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     {
         return Err(conflict(why));
     }
+
     let existing = cluster.records.list::<TokenRecord>(records::TOKENS).await?;
     if existing.len() >= TOKENS_MAX {
         let message = Message::from(format!("there are {TOKENS_MAX} tokens already; revoke some with "))
             .mention_in_quotes("token revoke");
         return Err(ApiError::new(409, Some(Reason::Conflict), message));
     }
+
     // Everything that can fail comes before the write, because only this response contains the token.
     let address = join_address(cluster)?;
     let closed_ports = api.registry.admits_only_members()?.then(|| {
@@ -119,6 +121,7 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let keys = cluster.keyring.keys().borrow().clone();
     let (pin, issuer) = (keys.pin(), keys.summary().map(|keys| keys.issuer).unwrap_or_default());
     let pin = pin.ok_or_else(|| Status::internal("the CA that issued this node's certificate is unknown"))?;
+
     let token = JoinToken::generate(pin).map_err(Status::internal)?;
     let created = whole_seconds(call.now);
     let record = TokenRecord {
@@ -141,15 +144,18 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         revoked: false,
         other: Other::new(),
     };
+
     let mut action =
         format!("created {}token {}", if record.restricted { "restricted " } else { "" }, record.id);
     action.extend(record.node_name.iter().map(|name| format!(" for {name}")));
     action.extend(record.labels.iter().map(|(key, value)| format!(", {key}={value}")));
     create_record(api, call, records::token_key(&token.id), &record, &action, Vec::new()).await?;
+
     let name = record.node_name.iter().map(|name| format!(" --node-name {name}")).collect::<String>();
     let join = format!("appliance run --join {address}{name} --token {token}");
     let response =
         IssuedToken { info: info(record), token: token.to_string(), join, address: Some(address.clone()) };
+
     let warning = reachable_host(&address).is_none().then(|| {
         format!(
             "other hosts cannot connect to {address}, the only known address of this cluster: restart this node with \
@@ -162,6 +168,7 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     Ok(warn(response::json(StatusCode::CREATED, &response), &warnings))
 }
 
+/// The requested lifetime. If only a restricted token may last that long, the error says so.
 fn token_lifetime(request: &TokenRequest) -> Result<Duration, ApiError> {
     let as_restricted = lifetime(request.ttl_seconds, TTL_DEFAULT, RESTRICTED_TTL_MAX);
     if request.restricted {
@@ -177,7 +184,7 @@ fn token_lifetime(request: &TokenRequest) -> Result<Duration, ApiError> {
     })
 }
 
-/// Checks the options as those of a command, so that a mistake does not show only when a host joins.
+/// Validates the token's field `protect` like a `protect` command, so that a mistake shows at once and not only when a host joins.
 fn check_protection(request: &Value) -> Result<(), ApiError> {
     let command = json!({"spec": {"protect": request["protect"]}});
     Command::check_empty_lists(&command).map_err(Status::bad_request)?;

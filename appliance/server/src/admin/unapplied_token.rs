@@ -1,4 +1,5 @@
-//! Names the parts of a token that a member lacks. A token takes effect only when a host joins, so a repeated join applies none of them.
+//! Builds the notes for a member that repeats `join` with another token. The settings of a token, such as labels or a restriction, take
+//! effect only when a host is admitted. So the notes name the settings that this member lacks.
 
 use appliance_cluster::records::TokenRecord;
 use appliance_planner::text::command;
@@ -8,9 +9,9 @@ use appliance_resources::Message;
 
 use crate::api::Api;
 
-/// One sentence for each part, with the command that applies it.
+/// Returns one message for each setting that is not applied, with the command that applies it if there is one.
 pub(super) fn describe(api: &Api, token: &TokenRecord) -> Result<Vec<Message>, ApiError> {
-    // A node that has just joined has no record yet, and a host has all parts of the token that has admitted it.
+    // There is nothing to report if this token has admitted the host, or if the node has just joined and has no record yet.
     let own = api.cluster().own_record()?.filter(|own| own.token.as_ref() != Some(&token.id));
     let Some(own) = own else { return Ok(Vec::new()) };
     let name = own.name.as_str();

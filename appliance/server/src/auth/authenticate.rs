@@ -24,7 +24,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use super::catch_up::CatchUp;
 use super::host_certificates;
 
-/// The authentication scheme, in any case.
+/// The start of the `Authorization` header. It is compared case-insensitively.
 const SCHEME: &str = "bearer ";
 
 /// The caller of a request. Without valid credentials it is anonymous.
@@ -82,6 +82,7 @@ fn check(cluster: &ClusterHandle, caller: &Caller, now: OffsetDateTime) -> Optio
         Proof::Certificate { anchor: Anchor::Member { generation }, .. } => *generation,
         Proof::Connection => 0,
     };
+
     let Identity::User { name, role } = caller.identity.clone() else { return None };
     let uri = caller.member.as_deref();
     let (role, provenance) = match (role, uri) {

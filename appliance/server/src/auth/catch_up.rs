@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 /// How long a request waits for the records.
 const TIME_LIMIT: Duration = Duration::from_secs(3);
 
-/// The pause before each catch-up.
+/// The pause before each catch-up, which limits their rate.
 const PAUSE: Duration = Duration::from_millis(50);
 
 #[derive(Default)]

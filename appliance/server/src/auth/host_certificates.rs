@@ -16,11 +16,12 @@ const REPLACEMENTS_MAX: usize = 64;
 /// `None` for a certificate that is not valid.
 type Checked<T> = Result<Option<T>, RecordStoreError>;
 
-/// The role of a node. Its record can restrict it, whatever its certificate says.
+/// Checks the certificate of a node, and returns its role. The member's record can restrict the role, whatever the certificate says.
 pub(super) fn of_node(cluster: &ClusterHandle, role: Role, uri: Option<&str>) -> Checked<(Role, Provenance)> {
     let (Role::Node(name) | Role::Restricted(name)) = &role else { return Ok(None) };
 
-    // An approved host may ask for the status and join. Its further rights come with its new certificate.
+    // A host that returns with an old certificate needs an approval, and may then only ask for the status and join. It gets its other
+    // rights with its new certificate.
     if let Some(uri) = uri
         && let Some(host) = ReturningHost::find(cluster, &role, uri)?
     {
@@ -38,13 +39,14 @@ pub(super) fn of_node(cluster: &ClusterHandle, role: Role, uri: Option<&str>) ->
     };
     let Some(id) = id else { return Ok(None) };
     let Some((id, _)) = current_id(&cluster.records, id)? else { return Ok(None) };
-    // This member may not have received the record of a new one.
+    // A missing record is no reason to refuse, because this member may not have received the record of a new member yet.
     let is_restricted = cluster.records.host_local(id)?.is_some_and(|host| host.value.restricted);
     let provenance = Provenance::of_member(id, name);
     Ok(Some((if is_restricted { Role::Restricted(name.clone()) } else { role }, provenance)))
 }
 
-/// The host of an `admin.kubeconfig`, which must be an unrestricted member that has not revoked it.
+/// Checks the certificate of an `admin.kubeconfig`. Its host must be an unrestricted member that has not revoked it. `generation` is the
+/// member's `admin_generation` at the time of issue, which each revocation increases.
 pub(super) fn of_admin(cluster: &ClusterHandle, uri: &str, generation: u32) -> Checked<Provenance> {
     let Some(id) = records::member_of_uri(uri) else { return Ok(None) };
     let Some((id, mut generations)) = current_id(&cluster.records, id)? else { return Ok(None) };
@@ -62,7 +64,8 @@ pub(super) fn of_admin(cluster: &ClusterHandle, uri: &str, generation: u32) -> C
             }
             _ => return Ok(None),
         };
-    // Each new member id begins with generation 0.
+    // The certificate must have the last generation of its own member id. Each later id of the host begins with generation 0, so a higher
+    // number there means a revocation.
     let is_valid =
         generations.first() == Some(&generation) && generations.iter().skip(1).all(|later| *later == 0);
     Ok(is_valid.then(|| Provenance::of_member(id, &name)))
@@ -82,7 +85,8 @@ fn current_id(records: &RecordStore, mut id: MemberId) -> Checked<(MemberId, Vec
     Ok(None)
 }
 
-/// These certificates have no member id. One is valid unless the last member of its name was removed or restricted.
+/// Checks a node certificate of the first releases, which has no member id. It is valid unless the last member with its name was removed or
+/// restricted.
 fn of_first_versions(cluster: &ClusterHandle, name: &str) -> Checked<(Role, Provenance)> {
     let is_valid = match cluster.records.get_local::<MemberId>(&records::name_key(name))? {
         Some(owner) => !cluster.records.host_local(owner.value)?.is_some_and(|host| host.value.restricted),

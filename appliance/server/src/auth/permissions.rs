@@ -1,4 +1,4 @@
-//! The permissions of each role.
+//! Decides which verbs each role may use on which kinds. The roles for the paths below `/cluster/` are in `request/cluster_route.rs`.
 
 use appliance_cluster::access::caller::Caller;
 use appliance_cluster::access::role::Role;

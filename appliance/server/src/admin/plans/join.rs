@@ -1,4 +1,4 @@
-//! The plan of `join` for a node that runs.
+//! The plan of `join` on a running node: what opens and closes on this host when it takes over the policy of another cluster.
 
 use appliance_agent::enforce::history_guard;
 use appliance_agent::enforce::last_rules::LastRules;
@@ -40,7 +40,7 @@ pub(super) async fn plan(api: &Api, call: &Call<'_>, request: Switch) -> Result<
         .map_err(|why| unavailable(why).into())
 }
 
-/// `None` if the join will be refused.
+/// Asks the other cluster for the store that this host would have after the join. Returns `None` if the join will be refused.
 async fn of_other_cluster(api: &Api, mut request: Switch) -> Result<Option<NewStore>, ApiError> {
     let Ok(name) = switch::choose_name(api, &mut request) else { return Ok(None) };
     let Ok(own) = off_runtime(|| switch::own_objects(api, &request, &name)) else { return Ok(None) };
@@ -55,7 +55,8 @@ async fn of_other_cluster(api: &Api, mut request: Switch) -> Result<Option<NewSt
     Ok(Some(next))
 }
 
-/// With a flag, a repeated join lets a new member follow its cluster. `None` if it changes nothing.
+/// The store for a host that has joined already, but still keeps its earlier rules. A repeated join with `--discard` or `--keep-rules` lets
+/// it enforce the cluster's policy. Returns `None` if the request changes nothing.
 fn of_unfinished_join(api: &Api, request: &Switch) -> Result<Option<NewStore>, ApiError> {
     let cluster = api.cluster();
     if !(request.discard || request.keep_rules)
@@ -74,6 +75,7 @@ fn of_unfinished_join(api: &Api, request: &Switch) -> Result<Option<NewStore>, A
     Ok(Some(next))
 }
 
+/// The rules that this host enforces before the join: those of its store, or the saved ones if it does not follow the store.
 async fn last_rules(api: &Api) -> Result<Option<LastRules>, ApiError> {
     let cluster = api.cluster();
     let is_waiting = api.options.report.borrow().state == EnforcementState::WaitingForSync;

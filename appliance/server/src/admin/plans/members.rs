@@ -1,4 +1,5 @@
-//! The commands that take hosts or their addresses away, as changes of objects.
+//! Expresses the commands for members, such as `member remove`, `member restrict` and `leave`, as changes of objects. Each public function
+//! returns the `Step` of one command, from which the parent module calculates the plan.
 //!
 //! The cluster forgets the addresses that a removed host has reported. For the other hosts, that is the same as the deletion of its
 //! endpoints, unless these have addresses of their own. The removed host keeps its last rules.
@@ -66,7 +67,7 @@ pub(super) async fn replace(api: &Api, host: &str, fingerprint: &str) -> Result<
     }
 }
 
-/// The deletion of a Node also deletes its endpoints.
+/// The step of `leave`, which deletes this host's Node and so its endpoints. `opens` is the flag `--open`.
 pub(super) async fn leave(api: &Api, opens: bool) -> Result<Step, ApiError> {
     let name = &api.cluster().node_name;
     let own = BTreeSet::from([name.clone()]);
@@ -85,7 +86,7 @@ pub(super) async fn leave(api: &Api, opens: bool) -> Result<Step, ApiError> {
     Ok(step)
 }
 
-/// A restricted host can report only the addresses from which it connects.
+/// The step of `member restrict`: the host's endpoints keep only those reported addresses from which it connects.
 pub(super) async fn restrict(api: &Api, host: &str) -> Result<Step, ApiError> {
     let member = find(api, host)?.filter(|member| !member.restricted && member.id != api.cluster().member);
     let Some(member) = member else { return Ok(Step::default()) };
@@ -94,7 +95,8 @@ pub(super) async fn restrict(api: &Api, host: &str) -> Result<Step, ApiError> {
     for_other_hosts(api, &BTreeSet::from([member.name.clone()]), with_seen_addresses(&stored, &member))
 }
 
-/// A trusted host reports all addresses of the interfaces that its endpoints name. The cluster knows them from its description of its network.
+/// The step of `member unrestrict`: the host's endpoints get all addresses of the interfaces that they name. The addresses come from the
+/// description of its network that the host has stored.
 pub(super) async fn unrestrict(api: &Api, host: &str) -> Result<Step, ApiError> {
     let Some(member) = find(api, host)?.filter(|member| member.restricted) else {
         return Ok(Step::default());
@@ -119,7 +121,7 @@ pub(super) async fn unrestrict(api: &Api, host: &str) -> Result<Step, ApiError> 
     for_other_hosts(api, &hosts, changes)
 }
 
-/// The endpoints of a member with only those reported addresses from which it connects.
+/// Limits the reported addresses of a member's endpoints to those from which it connects. An endpoint without any counts as deleted.
 fn with_seen_addresses(stored: &CachedPolicy, member: &MemberRecord) -> Changes {
     let hosts = BTreeSet::from([member.name.clone()]);
 
@@ -149,7 +151,7 @@ pub(super) async fn recover(api: &Api) -> Result<Step, ApiError> {
     Ok(Step { shared: ExpandedChange::default(), separate: vec![own] })
 }
 
-/// The step in which all other hosts see these objects of some hosts disappear.
+/// The step in which the objects `deleted` disappear for all members except `hosts`.
 fn without(api: &Api, hosts: &BTreeSet<String>, mut deleted: Vec<ResourceKey>) -> Result<Step, ApiError> {
     deleted.retain(|key| KINDS.contains(&key.kind));
 

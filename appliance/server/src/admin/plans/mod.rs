@@ -70,6 +70,7 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
 }
 
 impl Step {
+    /// Calculates what the step opens and closes on each host, and whether the user can still log in.
     async fn plan(self, api: &Api, call: &Call<'_>) -> Result<AdminPlan, ApiError> {
         let stored = api.registry.policy().await?;
         let revision = stored.revision.0;
@@ -85,6 +86,7 @@ impl Step {
             logins.add(or_unknown(check_logins(api, call, change.clone())).await);
         }
 
+        // For each change: the policies before and after it, and the members that it concerns.
         let pairs = queries::calculate(move |may_continue| {
             let pair = |change: &ExpandedChange| {
                 let states = change.states_with(&stored.policy, Changes::new());
@@ -103,7 +105,7 @@ impl Step {
         let mut plan =
             queries::calculate(move |may_continue| plan::of_pairs(&pairs, answers, may_continue)).await?;
 
-        // The rows of these hosts begin with the rules that they really enforce.
+        // The plan has used the rules that these hosts really enforce, so it need not warn that they differ from the store.
         if let Some(hosts) = plan.unknown.get_mut(&Unknown::OtherRules) {
             hosts.retain(|host| !with_own_rules.contains(host));
         }

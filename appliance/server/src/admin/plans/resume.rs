@@ -1,4 +1,5 @@
-//! The plan of `cluster resume`. Only a held host knows its last rules, so each is asked how they differ from the store.
+//! The plan of `cluster resume`. A *held* host keeps its last rules because the cluster has lost changes, for example in a restore. Only
+//! the host itself knows those rules, so each held host is asked how they differ from the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -70,7 +71,8 @@ pub(super) async fn plan(api: &Api, call: &Call<'_>) -> Result<AdminPlan, ApiErr
     Ok(plan)
 }
 
-/// Each answer with the hosts that have given it. A host with an older version gives none.
+/// Asks `nodes` how their last rules differ from the store, and groups the hosts that report the same difference. A host with an older
+/// version does not respond.
 async fn differences(
     api: &Api,
     nodes: BTreeSet<String>,
