@@ -26,16 +26,17 @@ use crate::host_facts;
 use crate::queries::effects::Baseline;
 use crate::queries::{self, ssh_access};
 
-/// Hosts that the warning about SSH names.
+/// Upper limit for the hosts that the warning about SSH names.
 const NARROWED_HOSTS_MAX: usize = 10;
 
 /// With more rules in one command, the hosts are not asked for their sockets.
 const DIAGNOSED_RULES_MAX: usize = 32;
 
-/// A block is compared with the networks of this host and of so many others.
+/// Upper limit for the hosts, besides this one, whose networks are compared with a block.
 const DIAGNOSED_HOSTS_MAX: usize = 16;
 
-/// `baseline` has the policy before the write, if the command can have side effects.
+/// Returns the warnings for a command that has been planned and, except in a dry run, written. `baseline` has the policy before the write,
+/// if the command can have side effects.
 pub(super) async fn run(
     api: &Api,
     call: &Call<'_>,
@@ -84,7 +85,7 @@ pub(super) async fn run(
     Ok(found)
 }
 
-/// Warns of the programs that do not accept the clients which the rules of a command admit.
+/// Warns if a new rule admits clients that the listening program does not accept. The hosts are asked for their sockets.
 async fn of_sockets(api: &Api, plan: &ObjectPlan, before: &PreparedPolicy) -> Vec<CommandWarning> {
     if plan.stated_rules.len() > DIAGNOSED_RULES_MAX {
         return Vec::new();
@@ -102,7 +103,8 @@ async fn of_sockets(api: &Api, plan: &ObjectPlan, before: &PreparedPolicy) -> Ve
     opened.warnings(&host_facts::ask(api, opened.inquiry()).await)
 }
 
-/// Warns of the guests that blocked clients still reach. The bans of programs come too often for this check.
+/// Warns if blocked clients can still reach containers or virtual machines. The caller skips this check for bans, which programs such as
+/// fail2ban add too often.
 fn of_block(api: &Api, clients: &[IpAddr]) -> Result<Option<CommandWarning>, ApiError> {
     let members = queries::traffic::members(api)?;
     let hosts = members.iter().take(DIAGNOSED_HOSTS_MAX).chain([&api.options.node_name]);
@@ -117,8 +119,8 @@ fn of_block(api: &Api, clients: &[IpAddr]) -> Result<Option<CommandWarning>, Api
     Ok(gap.map(|text| CommandWarning::new(WarningReason::NotEnforced, text)))
 }
 
-/// Those warnings of a transaction that the planner does not have: all for the objects of users, which a rollback writes, and those
-/// about failsafe ports for `protect`.
+/// Adds the warnings that a write in YAML would get and that the planner lacks. A rollback gets all of them, because it writes the objects
+/// of users. `protect` gets those about failsafe ports.
 fn of_objects(
     api: &Api,
     call: &Call<'_>,
@@ -145,7 +147,8 @@ fn of_objects(
     }
 }
 
-/// Compares the verdicts before and after a plan. A block closes SSH on purpose, so the planner decides about those.
+/// Warns of the hosts on which fewer clients can reach SSH after the plan. Blocks are left to the planner, because they close SSH on
+/// purpose.
 async fn of_narrowed_ssh(
     api: &Api,
     command: &Command<'_>,
@@ -175,7 +178,8 @@ async fn of_narrowed_ssh(
     });
     let (forwarded, direct) = hosts.await?;
 
-    // `sync` refuses a change with the first reason. Scripts rely on it to remove a forward, so that only gets a warning.
+    // `sync` refuses a change with the reason `NarrowsSsh`. Scripts rely on `sync` to remove a forward, so a lost forward to SSH only gets
+    // a warning.
     let found = [(WarningReason::NarrowsSsh, direct), (WarningReason::ClosesMore, forwarded)];
     let warning = |(reason, hosts)| {
         let message = format!(

@@ -78,7 +78,8 @@ async fn named_hosts(api: &Api, call: &Call<'_>, protect: &Protect) -> Result<Ho
     Ok(names.into_iter().map(|name| (name, SshSearch::default())).collect())
 }
 
-/// Only the hosts that get their first protection are asked, so a host that is switched off does not stop the command.
+/// Returns all members for a rules file. Only those that get their first protection are asked for their SSH ports, so a host that is
+/// switched off does not stop the command.
 async fn members(api: &Api, call: &Call<'_>, file: &RulesFile) -> Result<Hosts, ApiError> {
     let mut members = Hosts::new();
     let mut new = BTreeSet::new();
@@ -96,7 +97,8 @@ async fn members(api: &Api, call: &Call<'_>, file: &RulesFile) -> Result<Hosts, 
     Ok(members)
 }
 
-/// A script can add an interface or a container just before a rule, and the store does not have that yet.
+/// Reads this host's network and listening ports from the kernel. A script can add an interface or a container just before a rule, and the
+/// store does not have that change yet.
 async fn describe_own_host(api: &Api, needs_listeners: bool) -> Option<Box<OwnHost>> {
     let name = api.options.node_name.clone();
     let reader = api.registry.reader().clone();
@@ -139,7 +141,7 @@ fn used_addresses(api: &Api, call: &Call<'_>) -> Result<UsedAddresses, ApiError>
     Ok(used)
 }
 
-/// Checks the role first, because even a dry run makes the node send requests.
+/// Downloads a list, and adds it to `facts`. The role is checked first, because even a dry run makes the node send requests.
 async fn download<'a>(
     api: &'a Api,
     call: &Call<'_>,
@@ -156,7 +158,7 @@ async fn download<'a>(
     }
 
     let is_stored = !facts.is_trial && !is_dry_run;
-    // This is rare, and must not make the future of each request larger.
+    // Downloads are rare, so this future is boxed and does not enlarge the future of every request.
     let (refresh, download) = Box::pin(Refresh::begin(api.cluster(), list, now, is_stored)).await?;
     facts.downloads.insert(list.name.clone(), download);
     Ok(refresh)

@@ -1,4 +1,4 @@
-//! A Command with `local`: changes only this host, and responds when its kernel has the change.
+//! Runs a command with `--local`, which changes only this host and not the store. The response waits until the kernel has the change.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,7 +24,8 @@ use crate::call::Call;
 use crate::host_reports;
 use crate::queries::effects::Baseline;
 
-/// After its start, a node waits ten seconds for a leader before it enforces its own copy of the policy.
+/// How long a command waits for the kernel. After its start, a node waits ten seconds for a leader before it enforces its own copy of the
+/// policy.
 const ENFORCEMENT_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(crate) fn authorise(call: &Call<'_>) -> Result<(), ApiError> {
@@ -85,7 +86,7 @@ pub(crate) async fn run(
     Ok(CommandStatus { changed: Some(!commands.is_empty()), revision, ..status })
 }
 
-/// A full disk must not prevent the change.
+/// Logs the command `lines` and saves them for the history. A failure only adds a warning, because a full disk must not prevent the change.
 fn record(
     api: &Api,
     call: &Call<'_>,
@@ -112,7 +113,7 @@ fn record(
     }
 }
 
-/// Returns whether the kernel has the local rules. It does not wait if they cannot get there.
+/// Waits until the kernel has the local rules, and returns whether it does. Returns at once if the node cannot enforce them.
 async fn wait_until_enforced(api: &Api) -> bool {
     let mut report = api.options.report.clone();
     let wanted = api.registry.local_rules().subscribe();
@@ -138,6 +139,7 @@ async fn wait_until_enforced(api: &Api) -> bool {
     matches!(timeout(ENFORCEMENT_TIMEOUT, decided).await, Ok(Ok(report)) if is_enforced(&report))
 }
 
+/// Warns if the kernel lacks the change (`is_missing`), or if this node is too old for its cluster.
 fn enforcement_warning(api: &Api, is_missing: bool) -> Option<CommandWarning> {
     let too_old = format!(
         "{} has a version that is too old for the cluster, and needs an upgrade",

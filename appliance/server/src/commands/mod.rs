@@ -44,7 +44,7 @@ use crate::verbs::{create, transaction};
 /// Limit for the body: a list with a million of the longest networks.
 const BODY_BYTES_MAX: usize = 48 * 1024 * 1024;
 
-/// A viewer can run a command that changes nothing, but must not make the node read a long list.
+/// The size limit for the caller's request. A viewer can run a command that changes nothing, but must not make the node read a long list.
 pub(crate) fn body_bytes_max(call: &Call<'_>) -> usize {
     if transaction::authorise(call).is_ok() { BODY_BYTES_MAX } else { body::BODY_BYTES_MAX }
 }
@@ -59,7 +59,8 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
 
     let author = author(api, call, &request)?;
 
-    // The members, the history and the warnings have no condition in the write.
+    // Catch up with the leader first. The command also reads the members, the history and the data for its warnings, and no condition of
+    // the write detects that these are stale.
     if !is_local && let Err(error) = api.registry.wait_until_fresh(Freshness::Latest).await {
         return Err(without_retry_of_ban(error, call, &request));
     }
@@ -136,8 +137,9 @@ fn author(api: &Api, call: &Call<'_>, request: &Request) -> Result<Author, ApiEr
     Ok(author)
 }
 
-/// A program that bans runs its commands one after the other, so retries without a quorum would delay its local bans. The node has
-/// waited for an election already, and a client at the socket has no other node to ask.
+/// Removes the retry delay from the error for a ban or unban that fails without a quorum. A program such as fail2ban runs its commands one
+/// after the other, so retries would delay its local bans. The node has waited for an election already, and a client at the socket has no
+/// other node to ask.
 fn without_retry_of_ban(error: ApiError, call: &Call<'_>, request: &Request) -> ApiError {
     let has_owner = matches!(
         request,
@@ -156,7 +158,7 @@ fn without_retry_of_ban(error: ApiError, call: &Call<'_>, request: &Request) -> 
     status.into()
 }
 
-/// A command without the texts of its addresses, which can be large.
+/// A parsed command. It does not keep the text of its addresses, which can be large.
 struct Parsed {
     request: Request,
     /// The facts that the client has sent.
@@ -164,6 +166,7 @@ struct Parsed {
     trial: Option<String>,
     shows_objects: bool,
     is_local: bool,
+    /// Whether an export may read this node's own copy of the store, which needs no quorum.
     is_stale: bool,
     /// The warning about empty lists in the request.
     warning: Option<CommandWarning>,

@@ -14,19 +14,21 @@ use crate::host_services;
 use crate::request::{Scope, Verb};
 use crate::verbs::transaction;
 
-/// A result for each host, which is empty if it does not answer. With `ssh`, the hosts look for their SSH servers.
+/// Returns a result for each host, which is empty if the host does not respond. With `ssh`, the hosts look for their SSH servers.
 pub(crate) async fn ask(
     api: &Api,
     call: &Call<'_>,
     hosts: BTreeSet<String>,
     ssh: bool,
 ) -> Result<BTreeMap<String, SshSearch>, ApiError> {
-    // The hosts connect to their own ports for this, which a viewer must not cause.
+    // The search makes the hosts connect to their own ports, so a viewer must not start it.
     if transaction::authorise(call).is_err() {
         call.authorise(Verb::Update, &Scope { kind: Kind::FelixConfiguration, namespace: None, name: None })?;
     }
+
     let request = ServicesQuestion { nodes: hosts.clone(), ssh, inventory: true, ..Default::default() };
     let mut replies = host_services::ask(api, request).await;
+
     let mut searches = BTreeMap::new();
     for host in hosts {
         let reply = replies.remove(&host).unwrap_or_default();

@@ -1,7 +1,7 @@
-//! Each voter copies from the leader how far the hosts are, in case it becomes the next leader.
+//! Each voter copies from the leader which revision each host enforces, in case it becomes the next leader.
 //!
-//! A leader that loses power takes the reports with it, including its own. Without the copy, it would count as behind until it returns.
-//! A voter asks only after a change other than a ban, so neither an idle cluster nor a stream of bans causes traffic.
+//! The reports are only in the leader's memory, and are lost when it crashes. Without the copy, the crashed leader would count as behind
+//! until it returns. A voter asks only after a change other than a ban, so neither an idle cluster nor a stream of bans causes traffic.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,7 +18,8 @@ use tokio::time::sleep;
 use super::standing::{cause, enforced};
 use crate::host_reports::{self, Hosts};
 
-/// The hosts get this time to enforce a change before the request. It doubles with each further request, until the copy is current.
+/// The hosts get this time to enforce a change before the voter asks the leader. The delay doubles with each further request, until the
+/// copy is current.
 const DELAY_MIN: Duration = Duration::from_millis(200);
 const DELAY_MAX: Duration = Duration::from_secs(30);
 
@@ -31,6 +32,8 @@ pub(super) type Revisions = BTreeMap<MemberId, u64>;
 /// Keeps the copy current, until the store stops.
 pub(super) async fn run(cluster: &ClusterHandle, copy: watch::Sender<Revisions>) {
     let reader = cluster.records.reader();
+
+    // The last revision for which no further copy is needed.
     let mut covered = 0;
     let mut delay = DELAY_MIN;
 
@@ -73,7 +76,8 @@ pub(super) async fn run(cluster: &ClusterHandle, copy: watch::Sender<Revisions>)
     }
 }
 
-/// `None` if the leader does not respond, or has changed meanwhile. A new leader lacks the previous leader's report.
+/// Fetches the leader's reports. Returns `None` if the leader does not respond, or has changed meanwhile: a new leader lacks the previous
+/// leader's report.
 async fn ask_leader(cluster: &ClusterHandle) -> Option<(MemberId, Hosts)> {
     let leader = followed_leader(cluster)?;
     let hosts = host_reports::of_leader(cluster).await.ok()??;

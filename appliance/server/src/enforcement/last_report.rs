@@ -1,4 +1,4 @@
-//! Lets the cluster know how far this host is, before its node stops.
+//! Tells the cluster which revision this host enforces, before its node stops.
 //!
 //! A host that is switched off right after a join or a change would otherwise count as behind until it returns.
 
@@ -22,7 +22,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(if cfg!(debug_assertions) {
 /// How long a stop waits for the write of a leader, which may just have lost its quorum.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(if cfg!(debug_assertions) { 5 } else { 1 });
 
-/// Between two requests to the leader, and between two checks of the quorum.
+/// The pause between two requests to the leader, and between two checks of the quorum.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Waits until the leader knows that this host enforces the changes in its store. The tasks of the node must still run.

@@ -1,7 +1,7 @@
 //! Searches the history for a change that a host lacks and that can affect it.
 //!
-//! Each change counts by itself, because a host can have received a change, but not the one that undid it. A change that the history
-//! lacks, or that cannot be decoded, affects every host.
+//! Each change is judged separately, because a host can have received a change, but not the later one that undid it. A change that is
+//! missing from the history, or that cannot be decoded, is assumed to affect every host.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,7 +36,8 @@ pub(super) async fn affected(
     Ok(found.into_iter().map(|host| host.lag).collect())
 }
 
-/// For each host that lacks nothing but blocks, the revision before the first of them, or `last`. Blocks can end by themselves.
+/// Calculates how far the recorded revision of each silent host can be raised. A host that lacks no relevant change gets `last`. A host
+/// that lacks only blocks gets the revision before the first of them, because blocks can end by themselves. The other hosts are left out.
 pub(super) async fn raised_revisions(
     registry: &Registry,
     hosts: Vec<Standing>,
@@ -54,7 +55,8 @@ pub(super) async fn raised_revisions(
     Ok(raised)
 }
 
-/// The affected hosts, each with the revision before the first change that was found for it.
+/// Returns the affected hosts, each with the revision before the first change that was found for it. Blocks count only up to the revision
+/// `last_block`, so 0 ignores all of them.
 async fn search(
     registry: &Registry,
     hosts: Vec<Standing>,
@@ -97,6 +99,7 @@ fn is_ban(reader: &Reader, revision: Revision) -> Result<bool, Fatal> {
     Ok(versions.all(|record| bans::records::decode(&record.key, &record.value).is_some()))
 }
 
+/// One pass over the history, from the oldest revision that a host lacks.
 struct Search<'a> {
     reader: &'a Reader,
     cached: &'a CachedPolicy,
@@ -104,7 +107,8 @@ struct Search<'a> {
     last: u64,
     /// Blocks count up to this revision. No block influences how another change is judged.
     last_block: u64,
-    /// Whether a change up to `last` was judged by the current policies, as that of a list or a tier is.
+    /// Whether a change up to `last` was judged with the help of the current policies, as a change of a list or a tier is. If so, changes
+    /// of policies after `last` count too.
     relies_on_policies: Cell<bool>,
     now: Time,
 }
@@ -115,7 +119,7 @@ impl<'a> Search<'a> {
         let mut undecided = Vec::new();
         for host @ Standing { up_to_date, lag, .. } in hosts {
             match up_to_date {
-                // Such a member only serves the API, so nobody expects it to enforce a block.
+                // A member without enforcement and without an endpoint only serves the API, so nobody expects it to enforce a block.
                 _ if lag.cause == LagCause::Disabled && !self.relevance.has_endpoint(&lag.name) => {}
                 Some(revision) => undecided.push((*revision, host)),
                 None => affected.push(host.clone()),
@@ -153,7 +157,7 @@ impl<'a> Search<'a> {
         Ok(change.events.iter().flat_map(of_event).collect())
     }
 
-    /// `None` if a record cannot be decoded.
+    /// The hosts that the change of one record can affect. `None` if the record cannot be decoded.
     fn of_event(&self, event: &Event) -> Option<HostNames<'a>> {
         if let Some(node) = reported_addresses::node_of(&event.key) {
             self.rely_on_policies(event);

@@ -1,8 +1,12 @@
-//! Decides which hosts lack a change that can affect them: for the tick of a command, for `--wait` and for traces.
+//! Decides which hosts do not yet enforce a change that can affect them. This serves the tick that `ctl` shows after a command, `--wait`
+//! and traces.
 //!
 //! `standing` says up to which revision each host is known to be up to date, and why it is no further. `missed_changes` searches the
-//! history after that revision. [`silence_recorder`] keeps this knowledge about silent hosts for the other members and later leaders.
-//! [`last_report`] completes it when a node stops, and `copied_reports` when the leader crashes.
+//! history after that revision.
+//!
+//! A host is *silent* while it has no connection to the leader. [`silence_recorder`] stores the revision of each silent host, for the other
+//! members and later leaders. [`last_report`] passes a host's revision on when its node stops, and `copied_reports` saves the reports from
+//! a crash of the leader.
 
 mod copied_reports;
 pub mod last_report;
@@ -63,7 +67,8 @@ pub(crate) fn silent_hosts(cluster: &ClusterHandle) -> Result<BTreeSet<String>, 
     Ok(standing::of_silent(cluster)?.into_iter().map(|host| host.lag.name).collect())
 }
 
-/// Whether this node knows of a host that a script must hear of. Each response to `ctl` says so, and therefore this reads only memory.
+/// Whether this node knows of a host that is silent, too old, or unable to save its rules. Each response to `ctl` carries this flag, so the
+/// function reads only memory.
 pub(crate) fn knows_problem(api: &Api) -> bool {
     let ClusterHandle { records, reports, .. } = api.cluster();
     let is_reported = reports.has_disconnected() || reports.has_gap(GapKind::Unsaved);
@@ -74,6 +79,7 @@ pub(crate) fn knows_problem(api: &Api) -> bool {
         || (is_reported && records.raft().status().is_leader())
 }
 
+/// Builds the response to `query` from the known state of `hosts`.
 async fn decide(
     registry: &Registry,
     hosts: Vec<Standing>,
@@ -88,6 +94,7 @@ async fn decide(
     }
     let mut lagging = missed_changes::affected(registry, behind, revision).await?;
 
+    // A host that has received the change can still refuse its objects.
     let mut missing_modules = BTreeMap::new();
     for host in &hosts {
         let Some(after) = query.after else { break };
@@ -105,11 +112,13 @@ async fn decide(
     lagging.sort_by(|one, other| one.name.cmp(&other.name));
     lagging.dedup_by(|one, other| one.name == other.name);
 
+    // The affected hosts that cannot save their rules for the next boot.
     let unsaved = hosts.iter().filter(|host| host.is_unsaved);
     let unsaved = unsaved.map(|host| Standing { up_to_date: query.after, ..host.clone() });
     let unsaved = missed_changes::affected(registry, unsaved.collect(), revision).await?;
     let unsaved = BTreeSet::from_iter(unsaved.into_iter().map(|host| host.name));
 
+    // If some hosts lag, count the affected hosts that do enforce the change.
     let mut enforcing = 0;
     if query.after.is_some() && !query.only_silent && !lagging.is_empty() {
         let before_change = hosts.into_iter().map(|host| Standing { up_to_date: query.after, ..host });

@@ -24,22 +24,23 @@ use super::missed_changes;
 use super::standing::Standing;
 use crate::host_reports;
 
-/// Between two passes.
+/// The interval between two passes of the leader over all members.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// A shorter interruption, such as the restart of a node, causes no write.
 const SILENCE_MIN_MS: u64 = 2_000;
 
-/// After an election or a join, a member has so many passes to send its first report.
+/// After an election or a join, a member has this many passes to send its first report.
 const PASSES_FOR_REPORT: u32 = 8;
 
-/// After a quiet time, so many passes can add records at once.
+/// After a quiet time, this many passes in a row can add records.
 const ADDITIONS_BURST: u32 = 10;
 
-/// After that, one of so many passes can. Every member stores each write, so hosts with bad links must not cause one each second.
+/// After that burst, only one in this many passes can add records. Every member stores each write, so hosts with bad links must not cause a
+/// write each second.
 const PASSES_PER_ADDITION: u32 = 60;
 
-/// The revision in a record is raised after so many further revisions.
+/// The revisions in the records are raised each time the store has advanced by this many revisions.
 const RAISE_AFTER_REVISIONS: u64 = 250;
 
 /// Upper limit for the records that one transaction changes.

@@ -1,4 +1,7 @@
-//! How far each host is known to be, from its last report and from the record of its silence.
+//! The *standing* of a host: the revision that it is known to enforce, and why it is no further.
+//!
+//! The standing comes from the host's last report to the leader and, if the host has lost its connection, from its `SilentRecord` in the
+//! store.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +27,7 @@ pub(super) struct Standing {
     pub(super) lag: LaggingHost,
     /// The keys of the objects that the host has, but does not enforce.
     pub(super) refused: Vec<String>,
-    /// The gaps of those objects that need a missing module.
+    /// The reported gaps in the host's protection whose cause is a missing kernel module.
     pub(super) missing_modules: Vec<Gap>,
     /// Whether the host cannot save its rules for the next boot.
     pub(super) is_unsaved: bool,
@@ -97,7 +100,8 @@ pub(super) async fn of_members(
     }
     reports.insert(cluster.member, own_status(cluster, &api.options.report));
 
-    // A node without a connection cannot withdraw what it has reported.
+    // A member is contested if a node has seen two machines with its id. Only connected nodes count, because a node without a connection
+    // cannot withdraw what it has reported.
     let connected = reports.values().filter(|report| report.connected);
     let contested: BTreeSet<&String> = connected.flat_map(|report| &report.contested_members).collect();
 
@@ -181,8 +185,8 @@ fn is_unsaved(report: &HostStatus) -> bool {
     report.connected && report.host_state.as_ref().is_some_and(|state| state.has_gap(GapKind::Unsaved))
 }
 
-/// This node knows its own state earlier than the leader does. Of its gaps, the result has only those of the saves and of
-/// missing modules.
+/// The report of this host, read locally because this node knows it earlier than the leader does. Its gaps are limited to failed saves and
+/// missing kernel modules.
 pub(super) fn own_status(cluster: &ClusterHandle, report: &watch::Receiver<NodeReportStatus>) -> HostStatus {
     let report = report.borrow();
     let mut gaps = report.save_problems.clone();

@@ -1,4 +1,4 @@
-//! Adds to the rules of a host who has written them, and when they have last matched there.
+//! The audit part of an Exposure: adds to each rule of a host who has written it, and when it has last matched on that host.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::api::Api;
 use crate::queries::traffic;
 use crate::verbs::revisions;
 
-/// `revision` is that of the policy which the host's rules are from.
+/// Adds the last change and the usage to the rules of `host`. `revision` is that of the policy from which these rules come.
 pub(super) async fn add(api: &Api, host: &mut HostExposure, revision: u64) -> Result<(), ApiError> {
     let mut usages = BTreeMap::new();
     if host.answered {
@@ -29,6 +29,7 @@ pub(super) async fn add(api: &Api, host: &mut HostExposure, revision: u64) -> Re
             }
         }
     }
+
     host.failsafe_change = last_change(api, &configuration_key(&host.name))?;
     for endpoint in &mut host.exposure.endpoints {
         for rule in &mut endpoint.rules {
@@ -48,7 +49,7 @@ pub(super) async fn add(api: &Api, host: &mut HostExposure, revision: u64) -> Re
     Ok(())
 }
 
-/// `None` if the object is not stored.
+/// Who has changed an object last, when and why. `None` if the object is not stored.
 fn last_change(api: &Api, key: &ResourceKey) -> Result<Option<LastChange>, ApiError> {
     let Some(record) = api.registry.reader().get(&Key::from(key.path()))? else { return Ok(None) };
     let spec = api

@@ -1,4 +1,4 @@
-//! The part of an Exposure that is about blocks.
+//! The part of an Exposure that is about blocked addresses: the list of all blocks, and the check of a single address.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -51,7 +51,8 @@ pub(super) fn first(
 /// Upper limit for the hosts that are asked for the bans of other programs.
 const ASKED_HOSTS_MAX: usize = 256;
 
-/// The blocks of one address with the changes of the open trial, and what else stops it. `is_current` is whether a leader has confirmed this member's state.
+/// Finds the blocks that match one address, and what else stops it. `tried` has the changes that are in force without being stored: the
+/// open trial and the local rules. `is_current` is whether a leader has confirmed this member's state.
 pub(super) async fn of_address(
     api: &Api,
     call: &Call<'_>,
@@ -60,7 +61,8 @@ pub(super) async fn of_address(
     tried: Changes,
     is_current: bool,
 ) -> Result<AddressStatus, ApiError> {
-    // Scripts ask for many addresses, which must not keep the whole fleet busy.
+    // Only a client with the flag `view` gets facts from other hosts. Scripts ask for many addresses, and must not keep the whole fleet
+    // busy.
     let own = &api.options.node_name;
     let mut hosts = queries::traffic::members(api)?;
     hosts.retain(|host| host == own || (flags.view && !api.cluster().restricted));

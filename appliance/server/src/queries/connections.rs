@@ -1,4 +1,4 @@
-//! Asks the nodes for their denied connections, for a preview or to end them.
+//! Asks the nodes for their open connections that the policy denies: to list them in the preview of a change, or to end them (`sever`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use appliance_registry::error::ApiError;
 use crate::api::Api;
 use crate::call::Call;
 
-/// An entry for each of the nodes. That of a node without an answer has only a problem.
+/// Returns an entry for each of `nodes`. If a node was not asked or did not respond, its entry has only the reason.
 pub(super) async fn ask(
     api: &Api,
     call: &Call<'_>,
@@ -53,7 +53,7 @@ pub(super) fn unanswered(reason: String) -> Found {
     Found { problem: Some(reason), ..Found::default() }
 }
 
-/// The answers as a response has them.
+/// Combines the replies of the nodes for the response. Nodes with a connection of the caller come first.
 pub(super) fn summary(answers: &BTreeMap<String, Found>) -> Connections {
     let mut all = Connections::default();
     for (node, Found { count, examples, problem, .. }) in answers {
@@ -70,6 +70,7 @@ pub(super) fn summary(answers: &BTreeMap<String, Found>) -> Connections {
     all
 }
 
+/// Describes the caller, so that the nodes can recognise the caller's own connections.
 fn operator(call: &Call<'_>) -> Operator {
     let mut sessions = call.ssh_connections().into_iter().map(|session| (session.remote, session.local));
     Operator {

@@ -1,4 +1,4 @@
-//! Asks the evaluator where a change does more or less than its author has named.
+//! Warns of the side effects of a change: the evaluator finds where it opens or closes more, or less, than its author has asked for.
 //!
 //! The answer is only advice. If the comparison fails or takes too long, the change goes on, and a warning says so.
 //!

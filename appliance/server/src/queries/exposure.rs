@@ -1,6 +1,7 @@
 //! `POST /apis/appliance/v1/exposures`: how well some hosts are protected, which of their ports are open, and what is blocked.
 //!
-//! It uses the policy of this member, so it also works without a quorum.
+//! This is the query behind `status`. It uses the policy of this member, so it also works without a quorum. A request with objects is a
+//! *preview*: the response shows the hosts as they would be with these objects.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,7 +42,8 @@ use crate::host_services::ask;
 use crate::queries::{self, audit, blocks, released, trace};
 use crate::request::{Scope, Verb};
 
-/// Time limit for the tables of all hosts together. The remaining ones are unknown, and the response still has the state of each host.
+/// Time limit for the access tables (who can reach what) of all hosts together. Tables after the limit are marked as unknown, and the
+/// response still has the state of each host.
 const TABLES_TIME_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
@@ -49,9 +51,10 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
     let is_own = |host: &String| *host == api.options.node_name;
     let is_for_own_root = call.caller.is_at_socket() && !spec.all && spec.hosts.iter().all(is_own);
     if spec.ssh && !is_for_own_root {
-        // The hosts connect to their own ports for this.
+        // The search for SSH servers makes the hosts connect to their own ports, so it needs the right to write.
         call.authorise(Verb::Create, &Scope { kind: Kind::HostEndpoint, namespace: None, name: None })?;
     }
+
     let registry = &api.registry;
     let is_current = registry.raft().status().has_quorum() && trace::catch_up(api).await;
     let members = members(api, &spec.hosts, spec.all)?;
@@ -59,6 +62,8 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
         .map(|trial| (registry.trial_clock().time_left(&trial), trial.value.name))
         .filter(|(left, _)| !left.is_zero())
         .map(|(left, name)| OpenTrial { name, seconds_left: left.as_secs() + 1 });
+
+    // A request about one address gets only the blocks of that address.
     if let Some(address) = spec.address {
         let mut changes = registry.open_trial_changes()?;
         changes.extend(registry.local_rules().changes());
@@ -67,6 +72,7 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
                 .await?;
         return queries::created(ExposureRequest::KIND, &status);
     }
+
     let ExpandedChange { changes: preview, on_trial, .. } =
         registry.expand(changes::of_request(&spec.objects, &spec.delete)?)?;
     let mut changes = on_trial.clone();
@@ -88,6 +94,7 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
     };
     let (stored, mut replies) = tokio::join!(registry.policy(), ask(api, request));
     let stored = stored?;
+
     let mut expired = expired_protection::by_host(registry)?;
     let mut hosts = Vec::new();
     for member in &members {
@@ -102,6 +109,7 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
             ..HostExposure::default()
         });
     }
+
     let detail = if hosts.len() != 1 || spec.all {
         if preview.is_empty() { Detail::WithoutRules } else { Detail::WithPaths }
     } else if spec.tiers {
@@ -114,6 +122,8 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
     let (registry, changed_keys) = (registry.clone(), changes.keys().map(|key| key.path().into()).collect());
     let has_tables = spec.flags.access;
     let has_remarks = has_tables || spec.flags.remarks;
+
+    // Evaluate the policy for each host, on a thread for calculations.
     let status = queries::calculate(move |may_continue| {
         let changed = (!changes.is_empty()).then(|| stored.policy.with_changes(changes));
         let prepared = changed.as_ref().unwrap_or(&stored.policy);
@@ -152,6 +162,8 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
         })
     });
     let mut status = status.await??;
+
+    // The status of this host alone also has the alarms of its node.
     if let [host] = &mut status.hosts[..]
         && host.name == api.cluster().node_name
     {
@@ -172,6 +184,7 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
     for host in &mut status.hosts {
         host.problems.extend(host.alarms.iter().map(Message::to_string));
     }
+
     if let ([host], true) = (&mut status.hosts[..], spec.audit) {
         audit::add(api, host, status.revision).await?;
     }
@@ -179,7 +192,8 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
     queries::created(ExposureRequest::KIND, &status)
 }
 
-/// A script gets no plan, so its preview has the commands that the plan would print for Kubernetes.
+/// The commands that keep a Kubernetes cluster working after the previewed change. They are normally part of the plan, but a script gets no
+/// plan.
 fn kubernetes_advice(policy: &Policy<'_>, replies: &BTreeMap<String, ServicesReply>) -> Vec<Message> {
     if policy.preview.is_empty() {
         return Vec::new();
@@ -196,7 +210,8 @@ fn kubernetes_advice(policy: &Policy<'_>, replies: &BTreeMap<String, ServicesRep
     advice.map(|advice| advice.messages).unwrap_or_default()
 }
 
-/// On a reverted server, nothing about its own host shows what has happened. Only a leader has the reports of the others at hand.
+/// The alarms about other hosts that have enforced changes which the store has lost. If this server was reverted to an older state, nothing
+/// on its own host shows that. Only a leader has the reports of the others at hand.
 fn others_with_lost_changes(api: &Api) -> Result<Vec<Message>, ApiError> {
     let cluster = api.cluster();
     if !cluster.records.raft().status().is_leader() {
@@ -208,7 +223,7 @@ fn others_with_lost_changes(api: &Api) -> Result<Vec<Message>, ApiError> {
     Ok(lost_changes::alarms(&others, &cluster.reports.hosts()))
 }
 
-/// The named members, or all. Without either, this one.
+/// The members named in `hosts`, or all members if `all` is set. With neither, only this member.
 pub(crate) fn members(api: &Api, hosts: &BTreeSet<String>, all: bool) -> Result<Vec<MemberRecord>, ApiError> {
     let cluster = api.cluster();
     let mut members = cluster.records.members_local()?;
@@ -247,7 +262,7 @@ struct Policy<'a> {
     needs: Option<UnmetNeeds<'a>>,
     /// A port whose rows each table keeps, and whose sockets get a remark.
     port: Option<u16>,
-    /// The time that the tables of the earlier hosts have left.
+    /// The time that remains for the access tables of the remaining hosts.
     time_for_tables: Cell<Duration>,
     may_continue: &'a dyn Fn() -> bool,
 }
@@ -272,6 +287,7 @@ impl Policy<'_> {
         host.problems = problems;
         host.open_interfaces = open_interfaces;
         host.ssh_ports = ssh_ports;
+
         // A host does not enforce the open trial if it has refused it, or has restarted since.
         let has_no_trial = state.as_ref().is_some_and(|state| state.trial.is_none());
         let policy = if has_no_trial && self.preview.is_empty() { self.stored } else { self.changed };
@@ -280,6 +296,7 @@ impl Policy<'_> {
         let local = local_rules::decode(&local_rules);
         let with_local = (!local.is_empty()).then(|| policy.with_changes(local.clone()));
         let policy = with_local.as_ref().unwrap_or(policy);
+
         let inventory = inventory.map(Inventory::bounded).filter(Inventory::has_routes);
         if let Some(inventory) = &inventory
             && matches!(self.detail, Detail::WithRules | Detail::WithTiers)
@@ -377,7 +394,8 @@ impl Policy<'_> {
         table
     }
 
-    /// The rows for the rules of all hosts together can be millions.
+    /// In a response about several hosts, keeps only the rows with a server, the requested port and "all other ports". All rows of all
+    /// hosts together can be millions.
     fn with_wanted_rows(&self, mut table: AccessTable) -> AccessTable {
         if matches!(self.detail, Detail::WithoutRules | Detail::WithPaths) {
             let is_wanted = |ports: &Ports| match *ports {

@@ -31,7 +31,7 @@ use crate::queries::{self, connections, effects, login_check, plan, ssh_access, 
 /// A change with the states that all parts of the response compare.
 struct PreparedChange {
     change: ExpandedChange,
-    /// They lack the local rules, which each host adds for itself.
+    /// The policies before and after the change. They lack the local rules, which each host adds for itself.
     states: States,
     revision: u64,
     /// The members at which a row can differ. `None` if the response has no plan.
@@ -71,8 +71,9 @@ pub(crate) async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     }
 }
 
+/// Responds with the recorded flows that a trial would stop.
 async fn of_trial(api: &Api, call: &Call<'_>, name: String) -> Answer {
-    // The hosts report a trial that does not exist.
+    // An unknown trial is not an error here, because the hosts report that problem.
     let changes = api.registry.trial_changes(&name).unwrap_or_default();
     let revision = api.registry.reader().revision().0;
     let mut flows =
@@ -86,7 +87,7 @@ async fn of_trial(api: &Api, call: &Call<'_>, name: String) -> Answer {
     queries::created(ImpactRequest::KIND, &TrialImpact { flows })
 }
 
-/// Asks only the hosts that the change concerns.
+/// Responds with only the plan and the broken tests. It asks only the hosts that the change concerns.
 async fn only_plan(api: &Api, call: &Call<'_>, change: ExpandedChange, flags: ImpactFlags) -> Answer {
     let PreparedChange { change, states, revision, concerned } =
         PreparedChange::new(api, change, flags.plan).await?;
@@ -99,7 +100,8 @@ async fn only_plan(api: &Api, call: &Call<'_>, change: ExpandedChange, flags: Im
     queries::created(ImpactRequest::KIND, &PlanStatus { plan, tests })
 }
 
-/// Asks all hosts, because the response also lists the connections that are denied without the change.
+/// Responds with all parts of an impact. It asks all hosts, because the response also lists the connections that are denied without the
+/// change.
 async fn all_parts(api: &Api, call: &Call<'_>, change: ExpandedChange, flags: ImpactFlags) -> Answer {
     let PreparedChange { change, states, revision, concerned } =
         PreparedChange::new(api, change, flags.plan).await?;

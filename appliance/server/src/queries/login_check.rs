@@ -1,4 +1,4 @@
-//! The check that `ctl` requests before each write: an Impact with `sshOnly`.
+//! Checks whether a change would lock the user out of SSH. `ctl` requests this before each write, as an Impact with `sshOnly`.
 
 use std::io;
 use std::time::Duration;
@@ -34,7 +34,8 @@ pub(super) async fn before_write(api: &Api, call: &Call<'_>, changes: Changes, f
 
     let for_trial = flags.trial.then(|| expanded.clone());
 
-    // Without a risk, a client would take an empty result for a safe one. So it waits, and gets the error.
+    // A client without the flag `risk` would read an unknown result as a safe one. So for that client the check has no time limit, and a
+    // failure is returned as an error.
     let check = check_logins(api, call, expanded);
     let mut status =
         if flags.risk { or_unknown(check).await } else { LoginCheck { risk: None, ..check.await? } };
@@ -56,6 +57,7 @@ pub(super) async fn before_write(api: &Api, call: &Call<'_>, changes: Changes, f
     queries::created(ImpactRequest::KIND, &status)
 }
 
+/// Runs a check with the time limit. A failure or a timeout becomes the result "unknown".
 pub(crate) async fn or_unknown(check: impl Future<Output = Result<LoginCheck, ApiError>>) -> LoginCheck {
     match timeout(TIME_LIMIT, check).await {
         Ok(Ok(check)) => check,

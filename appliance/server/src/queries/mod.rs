@@ -1,4 +1,5 @@
-//! What the kinds have in common that can only be created: `Trace`, `Impact`, `Traffic` and the others in this folder.
+//! The queries `Trace`, `Impact`, `Traffic` and others, and the code that they share. A client sends a query by creating an object of its
+//! kind.
 //!
 //! Nothing is stored. The response is an object of the same kind with a `status`, as for a SelfSubjectAccessReview. The requests and the
 //! responses are declared in [`appliance_protocol::queries`].
@@ -61,7 +62,7 @@ struct Created<'a, Outcome> {
     status: &'a Outcome,
 }
 
-/// The answers show policy, so the caller must be allowed to read all of it.
+/// Checks that the caller may read the whole policy, because the responses show it.
 pub(crate) fn authorise(call: &Call<'_>) -> Result<(), ApiError> {
     let scope = |kind| Scope { kind, namespace: None, name: None };
     KINDS.into_iter().try_for_each(|kind| call.authorise(Verb::List, &scope(kind)))

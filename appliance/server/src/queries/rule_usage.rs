@@ -60,6 +60,7 @@ pub(crate) async fn rule_usage(api: &Api, call: &Call<'_>, body: &Bytes) -> Answ
     let spec: RuleUsageRequest = queries::read_request(call, body)?;
     let (stored, reader) = (api.registry.policy().await?, api.registry.reader().clone());
     let (staged, limit) = (staged(&reader)?, spec.limit.unwrap_or(POLICIES_MAX).min(POLICIES_MAX));
+
     // Which policies are unused is known only from all rules.
     let ids = spec.unused_seconds.is_none().then(|| {
         let page = wanted(&stored, &staged, &spec).into_iter().skip(spec.offset).take(limit);
@@ -67,6 +68,7 @@ pub(crate) async fn rule_usage(api: &Api, call: &Call<'_>, body: &Bytes) -> Answ
     });
     let subject = TrafficSubject::Usage { ids, revision: stored.revision.0 };
     let answers = Answers::new(traffic::ask(api, traffic::members(api)?, subject).await);
+
     let status = queries::calculate(move |_| {
         let mut policies = wanted(&stored, &staged, &spec);
         if let Some(seconds) = spec.unused_seconds {
@@ -115,7 +117,7 @@ impl Answers {
         answers
     }
 
-    /// A rule that no host has is unused too.
+    /// Whether a rule was watched for `seconds` without a match. A rule that no host has is unused too.
     fn is_unused(&self, id: u32, seconds: u32) -> bool {
         self.rules
             .get(&id)
@@ -144,6 +146,7 @@ fn wanted<'a>(
         let AnyResource::Tier(tier) = object else { continue };
         tiers.insert(tier.metadata.name.as_str(), tier.spec.order.unwrap_or(DEFAULT_TIER_ORDER));
     }
+
     let kinds = [Kind::GlobalNetworkPolicy, Kind::NetworkPolicy].into_iter().filter(|_| !spec.only_staged);
     let all = kinds.flat_map(|kind| stored.policy.of_kind(kind)).chain(staged);
     let mut all: Vec<(&AnyResource, &PolicySpec)> =
@@ -158,6 +161,7 @@ fn wanted<'a>(
             || selector_text(&policy.selector).contains(&spec.text)
             || ports.any(|port| port.to_string() == spec.text)
     });
+
     let place = |&(object, policy): &(&'a AnyResource, &'a PolicySpec)| {
         (
             tiers.get(policy.tier.as_str()).copied().unwrap_or(f64::MAX),
@@ -180,7 +184,7 @@ fn rules(policy: &AnyResource) -> impl Iterator<Item = (u32, PolicyType, usize, 
     })
 }
 
-/// `None` if the object is no policy.
+/// Describes one policy with the matches of its rules. `None` if the object is not a policy.
 fn describe(policy: &AnyResource, context: &Context<'_>) -> Option<PolicyUsage> {
     let Context { stored, endpoints, reader, answers, .. } = context;
     let key = policy.key();

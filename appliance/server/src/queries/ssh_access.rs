@@ -1,4 +1,5 @@
-//! Whether a change can lock anybody out, so that it should be tried first.
+//! Finds out whether a change can lock anybody out of SSH or the API, so that it should be made as a trial. Unlike the login check, which
+//! is about the caller, this looks at all clients and all hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +19,7 @@ use appliance_resources::{AnyResource, Kind};
 use crate::api::Api;
 use crate::call::Call;
 
-/// The sentence for a change that the settings of the cluster allow only as a trial.
+/// Returns the reason for a trial if the cluster's settings allow this change only as a trial.
 pub(super) fn required_trial(
     api: &Api,
     call: &Call<'_>,
@@ -102,7 +103,8 @@ pub(crate) fn narrowed_hosts(
     narrowed
 }
 
-/// The hosts whose SSH depends on rules, grouped by their SSH ports. Only those `members` that were asked have found ports.
+/// The hosts whose SSH depends on rules, grouped by their SSH ports. The ports are the configured ones, and those that a host has found if
+/// it was asked.
 fn hosts_by_ports(
     before: &PreparedPolicy,
     after: &PreparedPolicy,
@@ -129,6 +131,7 @@ fn hosts_by_ports(
     hosts
 }
 
+/// The SSH settings of each host, from its FelixConfiguration.
 fn settings(policy: &PreparedPolicy) -> BTreeMap<String, Ssh> {
     let of_host = |object: &AnyResource| match object {
         AnyResource::FelixConfiguration(own) => {

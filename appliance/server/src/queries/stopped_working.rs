@@ -44,7 +44,8 @@ pub(super) async fn of_trial(api: &Api, call: &Call<'_>, name: &str, is_decisive
     queries::created(ImpactRequest::KIND, &ObservedImpact { stopped_working: Some(stopped) })
 }
 
-/// It does not wait for the hosts that are known to be down.
+/// Asks the hosts for the flows that have stopped since the revision `created`, which began the trial. `connected` adds the connected
+/// clients that could not connect again. Hosts that are known to be down are not asked.
 async fn ask_hosts(api: &Api, created: u64, connected: bool) -> Result<StoppedWorking, ApiError> {
     let mut down = silent_hosts(api.cluster())?;
     down.remove(&api.cluster().node_name);

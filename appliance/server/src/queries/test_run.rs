@@ -16,6 +16,7 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     api.registry.wait_until_fresh(Freshness::Latest).await?;
     let stored = api.registry.policy().await?;
     let revision = stored.revision.0;
+
     let run = queries::calculate(move |may_continue| {
         policy_tests::check_size(&stored.policy, may_continue).map(|()| {
             let cases = policy_tests::run(&stored.policy, may_continue).unwrap_or_default();
@@ -23,6 +24,7 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         })
     });
     let (cases, warnings) = run.await?.map_err(Status::bad_request)?;
+
     let status = TestRunStatus { revision, passed: cases.iter().all(|case| case.passed), cases };
     Ok(response::warn(queries::created(TestRunRequest::KIND, &status)?, &warnings))
 }

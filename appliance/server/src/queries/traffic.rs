@@ -1,4 +1,5 @@
-//! `POST /apis/appliance/v1/traffics` and `suggestions`: what hosts have recorded. They also work without a quorum.
+//! `POST /apis/appliance/v1/traffics` lists the flows that hosts have recorded, and `suggestions` proposes rules for them. A *flow* is the
+//! record of all connections from one client to one port. Both queries also work without a quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,7 +33,7 @@ use crate::{host_facts, host_services};
 /// Upper limit for the flows in a response.
 const FLOWS_MAX: usize = 2_000;
 
-/// The flows with advice for which the hosts are asked what else stops them.
+/// Upper limit for the flows whose hosts are asked what else, besides the rules, stops them.
 const DIAGNOSED_MAX: usize = 16;
 
 /// Upper limit for the flows that a change denies.
@@ -45,7 +46,7 @@ const FLOWS_OF_HOST_MIN: usize = 20;
 /// Upper limit for the further hosts that a suggestion asks for their listeners.
 const PEERS_MAX: usize = 64;
 
-/// Root on a restricted host is only a viewer, but that host has no records except its own.
+/// Traffic needs the role operator. Root on a restricted host is only a viewer, but is admitted because that host has only its own records.
 pub(crate) fn authorise(api: &Api, call: &Call<'_>) -> Result<(), ApiError> {
     if api.cluster().restricted && call.caller.is_at_socket() {
         return Ok(());
@@ -146,7 +147,7 @@ fn share(hosts: &BTreeSet<String>, limit: usize) -> usize {
     (FLOWS_OF_ALL_MAX / hosts.len().max(1)).max(FLOWS_OF_HOST_MIN).min(limit)
 }
 
-/// Asks for flows, and gives the most important ones their names.
+/// Asks the hosts for flows, keeps the `limit` most important ones, and adds names to their addresses.
 async fn collect(
     api: &Api,
     hosts: BTreeSet<String>,
@@ -172,6 +173,7 @@ async fn collect(
             status.traffic.add(traffic);
             status.hosts += 1;
         }
+
         status.traffic.finish(limit, &|flow| names.is_between_hosts(flow));
         sent.retain(|host, count| {
             status.traffic.flows.iter().filter(|flow| flow.host == *host).count() < *count
@@ -258,7 +260,7 @@ pub(crate) async fn suggestion(api: &Api, call: &Call<'_>, body: &Bytes) -> Answ
     queries::created(SuggestionRequest::KIND, &suggestion)
 }
 
-/// A host that does not answer is left out.
+/// The ports on which programs listen on `nodes`. A host that does not respond is left out.
 async fn listening(api: &Api, nodes: BTreeSet<String>) -> Listening {
     let replies = host_services::ask(api, ServicesQuestion { nodes, ..Default::default() }).await;
     let ports = |reply: ServicesReply| {
@@ -268,6 +270,7 @@ async fn listening(api: &Api, nodes: BTreeSet<String>) -> Listening {
     replies.into_iter().map(|(host, reply)| (host, ports(reply))).collect()
 }
 
+/// The names of all members.
 pub(crate) fn members(api: &Api) -> Result<BTreeSet<String>, ApiError> {
     Ok(api.cluster().records.members_local()?.into_iter().map(|member| member.name).collect())
 }

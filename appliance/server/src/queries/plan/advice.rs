@@ -1,6 +1,7 @@
 //! Finds the commands that keep open what a `protect`, an import or a join closes although somebody seems to need it.
 //!
-//! Each command is planned on top of the change, and the rows are calculated again. If the access is still lost, there is no advice.
+//! A `Need` is a piece of lost access that looks wanted, such as the port of a VPN server. Each need becomes an `allow` command, which is
+//! tested: it is planned on top of the change, and the rows are calculated again. If the access is still lost, there is no advice.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -36,10 +37,11 @@ struct Need {
     peers: Vec<IpAddr>,
     on: StableEnd,
     out_on: StableEnd,
-    /// What follows "To keep".
+    /// The words that follow "To keep" in the advice, such as "answering DHCP clients".
     what: String,
 }
 
+/// Adds the tested commands to `plan.advice`.
 pub(super) fn add(
     plan: &mut Plan,
     states: &States,
@@ -62,7 +64,7 @@ pub(super) fn add(
         all.extend(needs.into_iter().map(|need| (&group.hosts, need)));
     }
 
-    // The commands are for the whole cluster, so they stand once, below the last table of a node.
+    // The commands for Kubernetes apply to all its nodes, so they are shown once, below the last table with such a node.
     if let Some(advice) = &kubernetes
         && let Some(host) = plan
             .change
@@ -102,7 +104,7 @@ fn needs(group: &HostGroup, scope: &ChangeScope, places: &Places<'_>, is_join: b
     let networks = Vec::from_iter(inventories.map(|inventory| &inventory.network));
     let names = StableNames::of(networks.iter().copied());
 
-    // The many paths between networks of containers must not use up the tests before their way out.
+    // Paths into networks of containers come last. They are many, and must not use up the tests before the containers' path to the outside.
     let has_containers = |name: &String| networks.iter().any(|network| network.has_containers(name));
     let mut rows = Vec::from_iter(losing().filter(|row| Need::of_tunnel(row).is_none()));
     rows.sort_by_key(|row| !row.target.out_on.is_empty() && row.target.out_on.iter().all(has_containers));
@@ -151,7 +153,7 @@ impl Need {
         }
     }
 
-    /// A VPN server or a protocol without ports that closes completely.
+    /// The need of a VPN server, or of a protocol without ports, that the change closes completely.
     fn of_tunnel(row: &ChangedRow) -> Option<Need> {
         let ports = &row.target.ports;
         let what = match service(&row.target)? {
@@ -163,7 +165,7 @@ impl Need {
         Some(Need::new(Way::Incoming, ports, what))
     }
 
-    /// The packets of a DHCP server, a VPN or a protocol without ports do not all count as replies.
+    /// The need of a DHCP server, a VPN or a protocol without ports to send. Their packets do not all count as replies.
     fn of_sender(target: &Target) -> Option<Need> {
         let service = service(target)?;
         if let Some(port) = service.dhcp_client_port() {
@@ -225,7 +227,7 @@ impl Need {
         })
     }
 
-    /// The same with the place of each pod and container instead of its address.
+    /// Replaces each client that is a pod or a container by the interface or network behind which it is, instead of naming its address.
     fn without_pods(mut self, places: &Places<'_>) -> Vec<Need> {
         let place = |peer: &IpAddr| places.of(self.hosts.first()?, *peer);
         let all = BTreeSet::from_iter(self.peers.iter().filter_map(place));

@@ -40,7 +40,8 @@ impl AskedHosts {
         change: &ExpandedChange,
         revision: u64,
     ) -> Result<Answers, ApiError> {
-        // A person reads a plan, and should not wait for a host that is down. A script gets the answer of one that has just returned.
+        // A plan skips the hosts that are known to be down, because a person waits for it. A request without a plan comes from a script,
+        // and asks them too, in case one has just returned.
         let down = match self.for_plan {
             Some(_) => enforcement::silent_hosts(api.cluster())?,
             None => BTreeSet::new(),

@@ -27,7 +27,8 @@ struct Stopped<'a> {
     is_yours: bool,
 }
 
-/// Without `shows_traffic`, the plan tells neither the addresses of the clients nor the ports that only they reveal.
+/// Adds the client of each stopped flow to its row of the plan. Without `shows_traffic`, the plan shows neither the addresses of the
+/// clients nor the ports that are known only from their traffic.
 pub(super) fn add(
     plan: &mut Plan,
     answers: &Answers,
@@ -121,7 +122,8 @@ impl Stopped<'_> {
         }
     }
 
-    /// A service without a socket, such as one of IPVS, is only known from its clients. It leaves "all other ports" for a row of its own.
+    /// Finds the row that loses this flow. With `may_add`, a flow that falls under "all other ports" gets a row of its own, because a
+    /// service without a socket, such as one of IPVS, is known only from its clients.
     fn find_or_add_row<'r>(
         &self,
         rows: &'r mut Vec<ChangedRow>,

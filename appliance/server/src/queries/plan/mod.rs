@@ -1,4 +1,5 @@
-//! Makes the plan of a change from its two states and from the answers of the hosts.
+//! Makes the *plan* of a change: a table for each group of hosts, whose rows say who gains or loses access to which ports. The inputs are
+//! the policies before and after the change, and the responses of the hosts.
 //!
 //! [`answers`] asks the hosts, the evaluator finds the rows, [`losers`] adds the real clients to them, and [`advice`] the commands that
 //! keep something open.
@@ -83,7 +84,8 @@ pub(crate) fn of_pairs(
     plan
 }
 
-/// A restricted host can send anything, so the limits are applied again.
+/// Moves the inventories of the hosts into a scope for the evaluator, together with their local rules. The size limits are applied again,
+/// because a restricted host can send anything.
 fn take_scope(answers: &mut Answers) -> ChangeScope {
     let mut scope = ChangeScope::default();
     for (host, reply) in &mut answers.services {
@@ -97,7 +99,8 @@ fn take_scope(answers: &mut Answers) -> ChangeScope {
     scope
 }
 
-/// A join gets no remark about missing clients: its plan is made after the change, when only connected clients can be found.
+/// Notes the hosts for which the plan may be incomplete, and why. A join gets no remark about missing clients: its plan is made after the
+/// change, when only connected clients can be found.
 fn add_unknown(plan: &mut Plan, answers: &Answers, is_join: bool) {
     for group in &plan.change.groups {
         let takes_access = group.rows.iter().any(|row| !row.lost.is_nobody());

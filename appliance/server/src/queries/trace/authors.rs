@@ -1,4 +1,4 @@
-//! Finds the last change of each object and rule in an answer: its revision, author, time and reason.
+//! Finds who has written each object and rule that a trace shows: the revision, author, time and reason of its last change.
 
 use std::collections::BTreeMap;
 
@@ -13,14 +13,14 @@ use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// Earlier versions of an object in which a rule is searched.
+/// Upper limit for the earlier versions of an object that are searched for the origin of a rule.
 const VERSIONS_MAX: usize = 100;
 
 pub(crate) struct Authors<'a> {
     history: &'a History,
     cached: &'a CachedPolicy,
     may_continue: MayContinue<'a>,
-    /// Many objects can have the same revision.
+    /// The changes that were looked up already. Many objects can have the same revision.
     known: BTreeMap<Revision, Change>,
 }
 
@@ -60,13 +60,14 @@ impl<'a> Authors<'a> {
         }
     }
 
-    /// The change since which the policy has this rule, at any position.
+    /// Finds the change that added a rule to its policy. A rule that has only moved counts as unchanged.
     fn of_rule(&mut self, record: &Record, list: PolicyType, index: usize) -> Result<Change, Fatal> {
         let rules = |record: &Record| -> Vec<Value> {
             let object: Value = serde_json::from_slice(&record.value).unwrap_or_default();
             object["spec"][list.as_str().to_lowercase()].as_array().cloned().unwrap_or_default()
         };
         let rule = rules(record).into_iter().nth(index).unwrap_or_default();
+
         let mut oldest = record.clone();
         for _ in (0..VERSIONS_MAX).take_while(|_| (self.may_continue)()) {
             if oldest.version == 1 {
@@ -78,7 +79,7 @@ impl<'a> Authors<'a> {
                 None => break,
             }
         }
-        // The author of this version may have changed another rule.
+        // The search has ended early. Name no author, because the author of this version may have changed only another rule.
         Ok(Change { revision: oldest.mod_revision.0, ..Change::default() })
     }
 

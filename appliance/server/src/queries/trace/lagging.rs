@@ -12,11 +12,11 @@ use crate::enforcement::lagging_among;
 /// Time limit for one request for the reports.
 const REPORTS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Each host is behind for a moment after a change, which is not worth a warning.
+/// How often the hosts are checked again. Every host is behind for a moment after a change, which is not worth a warning.
 const RETRIES_MAX: usize = 10;
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// With `waits`, a host that is only behind gets a moment to catch up.
+/// Returns those of `hosts` that lack the current rules. With `waits`, a host that is merely behind gets a moment to catch up.
 pub(super) async fn among(api: &Api, hosts: &BTreeSet<String>, waits: bool) -> Vec<LaggingHost> {
     let mut lagging = at_present(api, hosts).await;
     for _ in 0..RETRIES_MAX {

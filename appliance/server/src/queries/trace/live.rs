@@ -25,7 +25,7 @@ use crate::api::Api;
 use crate::call::Call;
 use crate::{host_facts, queries};
 
-/// The timed sets of the kernel are filled for whole seconds.
+/// The shortest trace, because the timed sets in the kernel are filled for whole seconds.
 const DURATION_MIN: Duration = Duration::from_secs(1);
 
 /// The fields of the spec that apply to real packets.
@@ -48,6 +48,7 @@ pub(super) async fn trace(
     names::resolve(api, &stored.policy, &mut question).await?;
     let places = stored.policy.places(&question);
     drop(stored);
+
     let LiveTraceScope { nodes, pairs } = places.map_err(Status::from)?;
     if pairs.len() > FLOWS_MAX {
         let message = format!(
@@ -60,6 +61,7 @@ pub(super) async fn trace(
         let reason = "some members have a version without live traces; upgrade them first";
         return Err(ApiError::new(409, Some(Reason::Conflict), reason.to_owned()));
     }
+
     let (protocol, icmp_type) = (question.message.protocol, question.message.icmp.map(|icmp| icmp.r#type));
     let flows = pairs
         .into_iter()
@@ -75,7 +77,7 @@ pub(super) async fn trace(
     Ok(LiveTraceStatus { verdict, hosts, remarks })
 }
 
-/// The kernel traces a packet only up to its last table, so the diagnosis says whether a program accepts it.
+/// Returns remarks on whether a program accepts the packet. The kernel's trace cannot tell, because it ends at the last table.
 async fn of_sockets(api: &Api, question: &Question) -> Result<Vec<Remark>, ApiError> {
     let stored = policy(api, None).await?;
     let ways = ways(&stored, question).await?;
@@ -116,7 +118,7 @@ async fn add_changes(api: &Api, hosts: &mut [Host]) -> Result<(), ApiError> {
         }
     }
     for (revision, rules) in by_revision {
-        // The packets are worth an answer even if this member does not have the revision.
+        // If this member lacks the revision, return the packets without authors.
         let Ok(prepared) = policy(api, Some(revision)).await else { continue };
         let (origins, steps): (Vec<Origin>, Vec<&mut Step>) = rules.into_iter().unzip();
         let history = api.registry.history().clone();

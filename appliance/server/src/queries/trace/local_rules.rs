@@ -1,4 +1,4 @@
-//! Finds the local rules of the hosts that a trace is about. Only each host has its own.
+//! Collects the local rules (those of `--local`) of the hosts on the way of a trace. They are not in the store, so each host is asked.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ pub(super) struct LocalRules {
 }
 
 impl LocalRules {
-    /// Those of this host, and of the others that have reported some.
+    /// Returns the local rules of this host, and of the other hosts whose `states` report some.
     pub(super) async fn find(api: &Api, states: &HostStates) -> Result<LocalRules, ApiError> {
         let (mut found, own) = (LocalRules::default(), api.registry.local_rules().changes());
         if !own.is_empty() {

@@ -51,7 +51,7 @@ use crate::{host_facts, queries};
 /// How long a trace waits for the leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What the hosts on the way say about themselves.
+/// What the hosts on the way say about their current state. A trace of an earlier revision, or with objects of its own, has none.
 struct Present {
     ways: Vec<Vec<PacketAt>>,
     facts: Facts,
@@ -60,7 +60,7 @@ struct Present {
 }
 
 impl Present {
-    /// Only a client that wants the state of the hosts waits for their answers.
+    /// Collects the facts from the hosts' last reports. With `is_inquired`, it also asks the hosts and waits for them.
     async fn gather(
         api: &Api,
         call: &Call<'_>,
@@ -185,7 +185,8 @@ async fn trial_note(
     Ok(Some((NoteKind::TrialLeftOut, note)))
 }
 
-/// Waits for the newest revision. Returns false without a leader: operators need a trace especially when the network fails.
+/// Waits for the newest revision. Without a leader it returns false instead of an error, because operators need a trace especially when the
+/// network fails.
 pub(super) async fn catch_up(api: &Api) -> bool {
     matches!(timeout(LEADER_TIMEOUT, api.registry.wait_until_fresh(Freshness::Latest)).await, Ok(Ok(())))
 }
@@ -232,7 +233,8 @@ async fn prepare(
     queries::calculate(move |_| Arc::new(stored.with_changes(changes))).await
 }
 
-/// A question about the past or about other objects has no facts about the `present`.
+/// Evaluates the trace, and adds remarks, advice and authors. `present` is `None` for a trace of an earlier revision or of unstored
+/// objects.
 fn answer(
     history: &History,
     prepared: &CachedPolicy,

@@ -1,4 +1,4 @@
-//! Adds to a trace what its hosts know about DNS names. Only each host has its own addresses.
+//! Adds to a trace what its hosts know about DNS names. Each host resolves names by itself, so the addresses are not in the store.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -19,8 +19,8 @@ use crate::api::Api;
 /// Upper limit for the addresses of a name that a trace follows, in each family.
 const ADDRESSES_MAX: usize = 4;
 
-/// Looks up the ends that are names in DNS. The host at the other end does it, because its rules have its own addresses.
-/// Returns the notes for the answer.
+/// Resolves the client and the server of a trace if they are DNS names. The host at the other end does the lookup, because its rules use
+/// the addresses that it gets. Returns the notes for the response.
 pub(super) async fn resolve(
     api: &Api,
     policy: &PreparedPolicy,
@@ -54,7 +54,8 @@ pub(super) async fn add_known(api: &Api, policy: &PreparedPolicy, question: &mut
             continue;
         };
 
-        // The lookup of a trace opens no address, but that of a program would.
+        // A rule for a DNS name admits an address only after a program has looked the name up. The trace's own lookup does not count, so
+        // assume that of a program.
         let is_client = policy.member_at(&question.from, question) == Some(node.as_str());
         let looked_up = match &question.to {
             Peer::Domain { name, .. } if is_client => Some(name.clone()),

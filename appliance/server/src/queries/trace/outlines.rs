@@ -1,4 +1,5 @@
-//! Asks the hosts on the way of a trace for the DNAT rules of which the cluster stores only an outline.
+//! Completes the DNAT rules for a trace. For some hosts, the cluster stores only an *outline* of these rules, which is not enough to follow
+//! a packet. Such a host is asked for its actual rules for the traced port.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,7 +32,7 @@ pub(super) async fn fill(
         .await
 }
 
-/// A restricted host can ask only itself.
+/// Asks `nodes` for their rules for `port`. A restricted host can ask only itself.
 async fn ask(api: &Api, mut nodes: BTreeSet<String>, port: u16) -> BTreeMap<String, PortRules> {
     let mut rules = BTreeMap::new();
     if let Some(own) = nodes.take(&api.options.node_name) {

@@ -1,4 +1,5 @@
-//! The policy that a trace asks about: that of an earlier revision, or with the open trial.
+//! Builds the policy that a trace evaluates: the current one, that of an earlier revision, or one with the open trial. It includes only the
+//! bans of the traced clients.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -58,6 +59,7 @@ pub(crate) async fn at(
         let message = format!("there is no revision {revision}; the newest one is {}", current.revision);
         return Err(Status::bad_request(message).into());
     }
+
     let is_wanted =
         move |key: &Key| net_in_key(key).is_none_or(|net| client.is_some_and(|client| net.contains(&client)));
     let records = registry.history().rewind(current.list(), prefixes(), is_wanted, revision).await.map_err(
@@ -66,6 +68,7 @@ pub(crate) async fn at(
             ListError::Fatal(error) => Status::internal(error),
         },
     )?;
+
     // Without the time of the revision, the rules that were stored then count as not expired.
     let time = registry
         .reader()
@@ -76,7 +79,7 @@ pub(crate) async fn at(
     queries::calculate(move |_| CachedPolicy::new(revision, records, &current, time)).await
 }
 
-/// The name of the trial that was open at an earlier revision. The archive does not know it.
+/// The name of the trial that was open at an earlier revision. It is unknown for a compacted revision, of which only the policy is kept.
 pub(crate) async fn trial_at(history: &History, revision: Revision) -> Option<String> {
     if history.is_compacted(revision) {
         return None;
