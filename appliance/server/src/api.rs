@@ -36,7 +36,7 @@ pub(crate) type Answer = Result<http::Response<ApiBody>, ApiError>;
 
 /// What the API needs from its node.
 pub struct ApiOptions {
-    /// Sent with every response: one address may lead to several nodes.
+    /// The name of this node. Every response carries it, because one address may lead to several nodes.
     pub node_name: String,
     /// The commit that the binary was built from.
     pub commit: &'static str,
@@ -52,11 +52,11 @@ pub struct ApiOptions {
     pub trial: tokio::sync::watch::Receiver<Option<Arc<TrialInForce>>>,
     /// What this host enforces.
     pub report: tokio::sync::watch::Receiver<NodeReportStatus>,
-    /// What this host has recorded.
+    /// The traffic that this host has recorded.
     pub traffic: Traffic,
     /// What this host knows about DNS names.
     pub dns: appliance_agent::dns_names::Names,
-    /// What this host has enforced last.
+    /// The files in which the history guard saves the rules that this host has enforced last.
     pub guard_files: appliance_agent::enforce::guard_files::GuardFiles,
     /// Ends the watches.
     pub shutdown: CancellationToken,
@@ -69,7 +69,7 @@ pub struct Api {
     pub(crate) catch_up: CatchUp,
     pub(crate) for_warnings: warnings::Kept,
     pub(crate) join_service: JoinService<Registry>,
-    /// Locked while this node joins another cluster.
+    /// Whether this node has joined another cluster and is about to restart. The lock is held during the join.
     pub(crate) has_switched: Mutex<bool>,
 }
 
@@ -85,7 +85,7 @@ impl Api {
         })
     }
 
-    /// A write of the client of a request.
+    /// Prepares a write on behalf of the request's client, with its addresses and its right to change Nodes.
     pub(crate) fn write<'a>(&'a self, call: &'a Call<'_>, author: Author) -> Write<'a> {
         let addresses = call.client_addresses(self.outside_address(call.caller));
         let write = Write::by_client(&self.registry, author, &call.tests, addresses);
@@ -106,7 +106,7 @@ impl Api {
         self.outside_address(caller).is_none_or(|address| self.registry.admits(address).unwrap_or_default())
     }
 
-    /// Where objects of this kind are read.
+    /// The registry from which objects of this kind are read. Live NodeReports are not in the store, so they have their own.
     pub(crate) fn registry_of(&self, kind: Kind) -> Result<Registry, ApiError> {
         if kind != Kind::NodeReport || !self.has_live_reports()? {
             return Ok(self.registry.clone());

@@ -1,4 +1,4 @@
-//! A request without its body: caller, headers, query and time.
+//! `Call` is what every handler gets: the caller, headers, query and time of a request, without its body.
 //!
 //! The clock is read once per request, so that the creation time of an object, the time of its revision and the ages in
 //! a table agree.
@@ -83,7 +83,7 @@ impl<'a> Call<'a> {
         self.header(&SESSION_HEADER)
     }
 
-    /// The connection of that session, also if the user claims to be at the console.
+    /// The TCP connection of the SSH session that the client names, even if the user claims to be at the console.
     fn named_connection(&self) -> Option<TcpConnection> {
         self.session()?.trim_start_matches(AT_CONSOLE).trim().parse().ok()
     }
@@ -107,7 +107,7 @@ impl<'a> Call<'a> {
         if possible.is_empty() { Vec::from_iter(self.named_connection()) } else { possible }
     }
 
-    /// The ports of the programs whose tun devices carry these connections.
+    /// The ports of the tunnel programs whose tun devices carry the user's SSH connections.
     pub(crate) fn tun_ports(&self) -> TunPorts {
         TunPorts::parse(self.header(&TUN_PORTS_HEADER).unwrap_or_default())
     }
@@ -163,7 +163,7 @@ impl<'a> Call<'a> {
         Ok(Renderer { representation, now: self.now })
     }
 
-    /// Impersonation is not supported. Without the refusal, the request would get the permissions of the caller.
+    /// Refuses a request with Kubernetes' impersonation headers. If they were ignored, the request would get the permissions of the caller.
     pub(crate) fn refuse_impersonation(&self) -> Result<(), ApiError> {
         if self.head.headers.keys().any(|name| name.as_str().starts_with(IMPERSONATE)) {
             let message = format!("User {:?} cannot impersonate: not supported here", self.caller.name());
@@ -193,6 +193,7 @@ impl<'a> Call<'a> {
             Some(value) => std::str::from_utf8(value.as_bytes())
                 .map_err(|_| Status::bad_request("Appliance-Reason is not UTF-8"))?,
         };
+
         if !self.tests.is_skipped {
             return Ok(self.caller.author(reason, self.now));
         }
@@ -219,7 +220,7 @@ impl<'a> Call<'a> {
         Ok(Author { request: Some(id), ..self.author()? })
     }
 
-    /// The options of a create, replace or patch, by their name in Kubernetes.
+    /// Parses the options of a create, replace or patch. `options` is their name in Kubernetes, such as `CreateOptions`.
     pub(crate) fn write_options(&self, options: &'static str) -> Result<WriteOptions, ApiError> {
         let mut read = write_options(options, self.query)?;
         if read.manager.is_empty() {

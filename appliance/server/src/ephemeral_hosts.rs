@@ -1,6 +1,8 @@
-//! The leader removes each ephemeral host that has been silent for its time, so that its address loses the access of its labels.
+//! The leader removes each *ephemeral* host (one that joined with `--ephemeral`) when it has been silent for its time limit. Its address
+//! then loses the access that its labels gave it.
 //!
-//! Nobody sees a plan of that removal, so it must open nothing. A host that a `deny` on another host needs stays, with an alarm.
+//! Nobody reviews that removal, so it must open nothing. If a `deny` on another host would stop matching the host, the host stays and an
+//! alarm is raised.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,13 +17,13 @@ use appliance_resources::name_list::{NAMED_MAX, first_names};
 
 use crate::host_removal::{HostRemoval, Requester};
 
-/// Between two passes.
+/// The interval between two searches for silent hosts, called passes.
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// A new leader removes nothing in so many passes, because a host that has returned meanwhile must first report to it.
+/// A new leader removes nothing in its first passes, because a host that has returned meanwhile must first report to it.
 const PASSES_WAITED: u32 = 3;
 
-/// A host whose removal would open something is examined again after so many passes.
+/// A host whose removal would open something is examined again after this many passes.
 const PASSES_KEPT: u32 = 12;
 
 /// The alarm about a host that cannot be removed.

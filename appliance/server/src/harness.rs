@@ -317,7 +317,7 @@ fn caller(identity: Identity, address: &str) -> Caller {
     }
 }
 
-/// With the variable `FUZZ_SEEDS`, the requests of all tests become the first inputs of the fuzz target. It is a directory.
+/// Saves a request as a seed for the fuzz target, if the environment variable `FUZZ_SEEDS` names a directory.
 fn record(method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) {
     const BODY_BYTES_MAX: usize = 4096;
     let Some(directory) = std::env::var_os("FUZZ_SEEDS").filter(|_| body.len() <= BODY_BYTES_MAX) else {

@@ -1,4 +1,5 @@
-//! Asks hosts for the facts of a diagnosis.
+//! Asks hosts for the facts that explain why an allowed connection can still fail, such as their sockets and the drops of other programs.
+//! Traces, exposures and commands turn these facts into remarks and warnings.
 
 use std::time::Duration;
 

@@ -1,7 +1,9 @@
 //! Removes a host together with its labels, its protection and its own rules.
 //!
-//! The host must stay closed. So the transaction that deletes its objects also marks its tombstone as purged, and a node that finds that
-//! mark keeps its last rules.
+//! This is `member remove --purge`, and the removal of an ephemeral host.
+//!
+//! The host must stay closed although its rules are deleted. So the same transaction marks the host's *tombstone*, the record of a removed
+//! member, as purged. A node that finds this mark keeps its last rules.
 
 use appliance_analysis::access::{AccessChange, ChangeScope};
 use appliance_analysis::evaluator::Changes;
@@ -20,6 +22,7 @@ use appliance_resources::{Message, ResourceKey};
 use appliance_storage::{Author, Compare, Op};
 use time::OffsetDateTime;
 
+/// The conditions and the writes that are added to the deletion of the host's objects.
 type Transaction = (Vec<Compare>, Vec<Op>);
 
 pub(crate) struct HostRemoval<'a> {
@@ -32,7 +35,7 @@ pub(crate) struct HostRemoval<'a> {
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Requester {
     Operator,
-    /// The host is ephemeral. It is removed only while it is silent, and even if a PolicyTest fails afterwards.
+    /// The leader removes an ephemeral host. It does so only while the host is silent, and even if a PolicyTest fails afterwards.
     Leader,
 }
 
@@ -64,7 +67,7 @@ impl HostRemoval<'_> {
         Ok(calculation.await?)
     }
 
-    /// Returns the deleted objects.
+    /// Removes the member and deletes its objects. Returns their keys.
     pub(crate) async fn purge(&self, host: &MemberRecord) -> Result<Vec<ResourceKey>, ApiError> {
         let store = &self.cluster.records;
         let is_replica = store.reader().contains(&records::member_key(host.id))
@@ -102,6 +105,7 @@ impl HostRemoval<'_> {
         Box::pin(self.registry.purge(Author { request: None, ..self.author.clone() }, &request)).await
     }
 
+    /// A replica is not in the Raft group, so one transaction can remove it together with its objects.
     fn deletion_of_replica(&self, host: &MemberRecord) -> Result<Transaction, ApiError> {
         let store = &self.cluster.records;
         let member = MemberRef::from(host);
@@ -125,6 +129,7 @@ impl HostRemoval<'_> {
         Ok((compare, then))
     }
 
+    /// Marks the tombstone of a member that is removed already as purged.
     fn mark_of_tombstone(&self, host: &MemberRecord) -> Result<Transaction, ApiError> {
         let store = &self.cluster.records;
         let name_key = records::name_key(&host.name);

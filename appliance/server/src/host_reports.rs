@@ -1,4 +1,5 @@
-//! The summary of each node's last report. Only the leader has all of them.
+//! Reads the nodes' reports of what they enforce, which only the leader has in full. Also finds the last change of policy, with which the
+//! revision in a report is compared.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +15,7 @@ use appliance_storage::{Fatal, Outline, Reader, Revision};
 /// A node enforces and reports a change within this time.
 const REPORT_TIME_MS: u64 = 10_000;
 
-/// The revisions that are searched for the last change of policy.
+/// Upper limit for the recent revisions that are searched for the last change of policy.
 const REVISIONS_MAX: usize = 1_000;
 
 /// The names of the hosts that have reported local rules.
@@ -28,7 +29,8 @@ pub(crate) async fn with_local_rules(cluster: &ClusterHandle) -> Result<BTreeSet
     Ok(names)
 }
 
-/// The last change of an object that is older than [`REPORT_TIME_MS`], or 0.
+/// The revision of the last change of policy that every host should enforce by now, because it is older than [`REPORT_TIME_MS`]. Returns 0
+/// if there is no recent one.
 pub(crate) fn settled_policy(reader: &Reader) -> u64 {
     let is_settled = |revision| {
         let author = reader.author(revision).ok().flatten();
@@ -38,7 +40,7 @@ pub(crate) fn settled_policy(reader: &Reader) -> u64 {
     find_recent(reader, is_settled).unwrap_or(0)
 }
 
-/// The last change of an object, or 0. A command that has nothing to change waits for it with `--wait`.
+/// The revision of the last change of policy, or 0. With `--wait`, a command that has nothing to change waits for this revision.
 pub(crate) fn last_policy(registry: &Registry) -> Result<u64, Fatal> {
     if let Some(recent) = find_recent(registry.reader(), |_| true) {
         return Ok(recent);
@@ -57,7 +59,8 @@ fn is_enforced(outline: &Outline) -> bool {
     outline.changes.iter().any(|change| stored::is_enforced(&change.key))
 }
 
-/// The last wanted revision that changes an enforced object. The changes of the others, which can be thousands, are not read.
+/// The newest recent revision that passes `is_wanted` and changes an object that hosts enforce. It reads only the outline of each revision,
+/// and not its changes, which can be thousands.
 pub(crate) fn find_recent(reader: &Reader, is_wanted: impl Fn(Revision) -> bool) -> Option<u64> {
     let revisions = (reader.compacted().0..=reader.revision().0).rev().take(REVISIONS_MAX).map(Revision);
     let changes_policy =

@@ -1,4 +1,4 @@
-//! Asks hosts what listens on them, and how well they are protected.
+//! Asks hosts which programs listen on them, and how well they are protected. `status`, `protect` and the plans of changes use this.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use appliance_agent::services::{ServicesQuestion, ServicesReply, TIME_LIMIT};
 
 use crate::api::Api;
 
-/// The answers by node. A restricted host can ask only itself.
+/// Returns the replies by node name. A host that does not respond has no entry. A restricted host can ask only itself.
 pub(crate) async fn ask(api: &Api, mut request: ServicesQuestion) -> BTreeMap<String, ServicesReply> {
     let cluster = api.cluster();
     let local = LocalConnections {
@@ -20,6 +20,7 @@ pub(crate) async fn ask(api: &Api, mut request: ServicesQuestion) -> BTreeMap<St
         dns: api.options.dns.clone(),
     };
     let drops = api.options.traffic.drop_problems.clone();
+
     let own = request.nodes.take(&cluster.node_name);
     let own = async { Some((own?, ServicesReply::new(local, drops, request.clone()).await?)) };
     let others = async {
@@ -29,6 +30,7 @@ pub(crate) async fn ask(api: &Api, mut request: ServicesQuestion) -> BTreeMap<St
         let (question, nodes) = (Question::Services(request.clone()), request.nodes.clone());
         AskNodes { question, nodes, time_limit: TIME_LIMIT }.send(cluster).await.unwrap_or_default()
     };
+
     let (own, mut replies) = tokio::join!(own, others);
     replies.extend(own);
     replies

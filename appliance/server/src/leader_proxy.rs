@@ -1,6 +1,6 @@
 //! Forwards a read of `NodeReport` objects to the leader, which alone has the reports of all nodes.
 //!
-//! The client was authorised here. The leader sees the certificate of this node.
+//! This node authorises the client. The leader sees only the certificate of this node.
 
 use std::sync::Arc;
 
@@ -66,7 +66,7 @@ async fn send(
         .map_err(|error| RequestError::Unavailable { target: leader.address.clone(), reason: reason(&error) })
 }
 
-/// With TLS 1.3, a client learns only with the response that its certificate was rejected.
+/// Explains a failed request. With TLS 1.3, a client learns only with the response that its certificate was rejected.
 fn reason(error: &hyper::Error) -> String {
     match tls_error(error) {
         Some(rustls::Error::AlertReceived(AlertDescription::CertificateExpired)) => {

@@ -9,12 +9,12 @@ pub struct Load {
     watches: Arc<AtomicU64>,
 }
 
-/// Counted until it is dropped.
+/// One request or watch, which is counted until this guard is dropped.
 #[derive(Debug)]
 pub struct InProgress(Arc<AtomicU64>);
 
 impl Load {
-    /// Requests without a response. A watch has one as soon as its first byte is sent.
+    /// The requests that have no response yet. A watch stops counting here as soon as its first byte is sent.
     pub(crate) fn requests(&self) -> u64 {
         self.requests.load(Ordering::Relaxed)
     }

@@ -1,7 +1,9 @@
-//! The plan for a host that gets another store, through a join or a restore. It needs no running node.
+//! Calculates the plan, that is, what opens and closes, for a host that gets another store through a join or a restore. This needs no
+//! running node.
 //!
-//! The two policies are the rules that the host enforces now, and those that it will have in the new store. These include what the
-//! token gives to the host, what the host brings along, and what `cluster resume` puts back if the history guard holds the host first.
+//! The plan compares the rules that the host enforces now with those that it will have in the new store. The new rules include what the
+//! token gives to the host, and what the host brings along. If the history guard would *hold* the host at its last rules, they also include
+//! the protection that `cluster resume` puts back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -57,7 +59,7 @@ const RESTRICTED: &str = "a restricted host may not write its rules into the clu
 
 /// The store that a host will follow.
 pub struct NewStore {
-    /// With the members and their networks, and with the name of this host in that cluster.
+    /// The policy of the new store, with the members and their networks, and with the name of this host in that cluster.
     pub(crate) policy: PolicyCopy,
     /// The record that a join adds for this host.
     pub(crate) member: Option<MemberRecord>,
@@ -71,7 +73,7 @@ pub struct NewStore {
 
 /// This host before it gets the store.
 pub struct OwnHost {
-    /// `None` if they are not known.
+    /// The rules that the host has enforced last. `None` if they are not known.
     pub last: Option<LastRules>,
     pub enforces: bool,
     /// The rules of `--local`, which stay.
@@ -108,7 +110,7 @@ impl NewStore {
         Ok(NewStore { member: Some(planned.member), of_token, ..NewStore::of(policy) })
     }
 
-    /// The call blocks.
+    /// Calculates the plan, and checks whether the user can still log in. The call blocks.
     pub fn plan(mut self, mut own: OwnHost, may_continue: MayContinue<'_>) -> Result<AdminPlan, String> {
         let unreadable = |error: io::Error| format!("cannot read the network of this host: {error}");
         let network = own_network::read_from_kernel().map_err(unreadable)?;
@@ -272,7 +274,7 @@ impl OwnHost {
         Ok(logins)
     }
 
-    /// The rows of all hosts. Only this one can tell its programs and its clients.
+    /// The plan for all hosts. Only this host's listening programs and connected clients are known.
     fn rows(
         &self,
         name: &str,

@@ -60,6 +60,7 @@ impl Api {
                 error_response(&self.with_advice(&caller, error))
             }
         };
+
         if call.ctl_version().is_some() {
             add_warning_parts(&mut response);
         }
@@ -71,12 +72,13 @@ impl Api {
             let value = if enforcement::knows_problem(self) { "true" } else { "false" };
             response.headers_mut().insert(SILENT_HOSTS_HEADER, HeaderValue::from_static(value));
         }
+
         let (verb, resource) = labels(target.as_ref());
         self.options.metrics.request(verb, resource, response.status().as_u16(), started.elapsed());
         response
     }
 
-    /// Root does not expect a refusal at its own socket.
+    /// Explains a 403 to root at the socket of a restricted host, who does not expect a refusal there.
     fn with_advice(&self, caller: &Caller, error: ApiError) -> ApiError {
         if !self.cluster().restricted || !caller.is_at_socket() || error.status().code != 403 {
             return error;
@@ -89,7 +91,7 @@ impl Api {
         error.into_status().then(advice).into()
     }
 
-    /// Checks the caller first: an unauthenticated client must not learn which paths exist.
+    /// Calls the handler of `target`. The caller is checked first, because an unauthenticated client must not learn which paths exist.
     ///
     /// Large handlers are boxed. Otherwise the future of each request has the size of the largest one, and hyper copies it.
     async fn route<B: RequestBody>(
@@ -102,6 +104,7 @@ impl Api {
         if let Ok(Target::Probe(probe)) = target {
             return health::probe(self, *probe, call).await;
         }
+
         // A node that joins has no identity yet. Its request contains a token.
         let has_token =
             matches!(target, Ok(Target::Cluster(ClusterTarget::Join | ClusterTarget::JoinPreview)));
@@ -111,6 +114,7 @@ impl Api {
             return Err(refusal.unwrap_or_else(|| Status::unauthorized().into()));
         }
         call.refuse_impersonation()?;
+
         match target.map_err(|error| ApiError::from(*error))? {
             Target::Probe(probe) => health::probe(self, *probe, call).await,
             Target::Metrics => Box::pin(health::metrics(self, call)).await,

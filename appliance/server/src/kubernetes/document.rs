@@ -1,4 +1,4 @@
-//! Documents that clients keep, such as the list of kinds. Each has an `ETag`, with which a client asks for changes.
+//! Serves the documents that clients cache, for discovery and OpenAPI. Each has an `ETag`, so an unchanged one is not sent again.
 
 use bytes::Bytes;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, ETAG, HeaderValue, IF_NONE_MATCH, VARY};

@@ -1,4 +1,4 @@
-//! Self subject reviews: what the caller may do, and who the caller is.
+//! Kubernetes' self subject reviews, behind `kubectl auth can-i` and `kubectl auth whoami`: what the caller may do, and who the caller is.
 //!
 //! They use the same permissions as the authorisation of requests.
 
@@ -58,7 +58,7 @@ fn access(role: &Role, spec: &Value) -> Result<Value, ApiError> {
     Ok(json!({"allowed": allowed, "reason": reason}))
 }
 
-/// For wildcards and for kinds that are not served, only an administrator is allowed.
+/// Whether the role may use the verb on the resource in `attributes`. Wildcards and kinds that are not served need an administrator.
 fn resource_access(role: &Role, attributes: &Value) -> bool {
     let text = |field: &str| attributes[field].as_str().unwrap_or("");
     if let Some(kind) = CoreKind::from_plural(CORE, text("resource")).filter(|_| text("group").is_empty()) {

@@ -39,7 +39,8 @@ pub fn peers(wanted: SocketAddr) -> Result<TcpListener, ListenError> {
     tcp("peer", wanted, "--peer-listen").map(|(listener, _)| listener)
 }
 
-/// `[::]` listens on IPv4 too. On a host without IPv6 it becomes `0.0.0.0`.
+/// Binds a listener, and returns it with its actual address. `what` and `setting` name the listener and its flag in errors. `[::]` listens
+/// on IPv4 too, and becomes `0.0.0.0` on a host without IPv6.
 pub(crate) fn tcp(
     what: &'static str,
     wanted: SocketAddr,
@@ -78,7 +79,7 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     TcpListener::from_std(std::net::TcpListener::from(socket))
 }
 
-/// The error depends on how IPv6 was switched off.
+/// Whether the error means that the host has no IPv6. The code depends on how IPv6 was switched off.
 fn lacks_ipv6(error: &io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::AFNOSUPPORT | Errno::ADDRNOTAVAIL))
 }

@@ -44,7 +44,7 @@ const HTTP2_STREAMS_MAX: u32 = 128;
 /// Bytes that a client may send on one stream before the API has read them.
 const HTTP2_STREAM_WINDOW: u32 = 256 * 1024;
 
-/// The same for a whole connection.
+/// Bytes that a client may send on a whole connection before the API has read them.
 const HTTP2_CONNECTION_WINDOW: u32 = 1024 * 1024;
 
 /// Bytes waiting to be sent on one stream before its writer waits.
@@ -136,6 +136,7 @@ pub(crate) async fn serve<S>(
     let address = caller.address.clone();
     let (last_caller, guard) = (watch::Sender::new(caller.clone()), responder.clone());
     let access_lost = guard.access_lost(last_caller.subscribe());
+
     let service = service_fn(move |request: Request<Incoming>| {
         if request.headers().contains_key(AUTHORIZATION) {
             last_caller.send_modify(|last| *last = authenticate::with_token(last.clone(), request.headers()));
@@ -143,6 +144,7 @@ pub(crate) async fn serve<S>(
         let (responder, caller, in_progress) = (responder.clone(), caller.clone(), activity.begin_request());
         async move { Ok::<_, Infallible>(responder.respond(caller, request, &in_progress).await) }
     });
+
     let stream = TokioIo::new(stream);
     let ended = match protocol {
         Protocol::Http1 => {
@@ -176,6 +178,7 @@ pub(crate) async fn serve<S>(
             .await
         }
     };
+
     if let Err(error) = ended {
         tracing::debug!("connection from {address} ended: {error}");
     }

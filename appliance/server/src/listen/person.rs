@@ -16,7 +16,8 @@ const NO_LOGIN: u32 = u32::MAX;
 /// Upper limit for the ancestors that are searched.
 const ANCESTORS_MAX: usize = 32;
 
-/// Time limit for a directory service. A change must not depend on it, because the change may be what repairs the way there.
+/// Time limit for a lookup in a directory service such as LDAP. A change must not depend on that service, because the change may be what
+/// repairs the connection to it.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 const NAME_BYTES_MAX: usize = 64;
@@ -31,7 +32,8 @@ pub(super) async fn behind(process: i32) -> Option<String> {
     Some(name.unwrap_or_else(|| format!("uid:{uid}")))
 }
 
-/// The user who has logged in. Without `pam_loginuid`, the nearest ancestor that does not belong to root tells the same.
+/// The uid of the user whose login has started `process`. Without `pam_loginuid`, it is that of the nearest ancestor that does not belong
+/// to root.
 fn user_id(mut process: i32, read: &dyn Fn(&str) -> Option<String>) -> Option<u32> {
     let login = read(&format!("/proc/{process}/loginuid")).and_then(|text| text.trim().parse().ok());
     if login.is_some_and(|uid| uid != NO_LOGIN) {
@@ -56,7 +58,8 @@ async fn ask_directory(uid: u32) -> Option<String> {
     String::from_utf8(timeout(LOOKUP_TIMEOUT, getent.output()).await.ok()?.ok()?.stdout).ok()
 }
 
-/// The source of a revision has blanks between its fields, so the name must be one word.
+/// Finds the name of `uid` in text with the format of `/etc/passwd`. Blanks in the name become `_`, because the history stores the name
+/// among fields that are separated by blanks.
 fn name_in(passwd: &str, uid: u32) -> Option<String> {
     let has_uid = |line: &&str| line.split(':').nth(2).and_then(|field| field.parse().ok()) == Some(uid);
     let name = passwd.lines().find(has_uid)?.split(':').next()?;

@@ -114,16 +114,20 @@ impl Shared {
         else {
             return;
         };
+
         if started.client_hello().alpn().is_some_and(|mut offered| offered.any(|protocol| protocol == ALPN)) {
             if let Responder::Api(api) = &self.responder {
-                // The transport ends this task. It stops after the API, which would wait for the connection.
+                // A replica has connected, so the peer transport takes over. It gets its own task: the transport stops after the API, and
+                // the API would otherwise wait for this connection.
                 tokio::spawn(api.cluster().transport.clone().serve(started, peer, pending));
             }
             return;
         }
+
         let stream = self.handshake_step(started.into_stream(tls), address, deadline, &mut pending).await;
         let Some(stream) = stream else { return };
         drop(pending);
+
         let (tcp, session) = stream.get_ref();
         let is_local = tcp.local_addr().is_ok_and(|own| own.ip().to_canonical() == address);
         let protocol = match session.alpn_protocol() {
@@ -137,6 +141,7 @@ impl Shared {
         if !self.responder.admits(&caller) {
             return tracing::debug!("connection from {address} closed: the ClusterAccess does not name it");
         }
+
         let activity = Activity::default();
         let served = connection::serve(
             stream,

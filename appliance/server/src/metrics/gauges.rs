@@ -64,16 +64,20 @@ impl Collector for NodeGauges {
         for (name, help, value) in gauges {
             encoder.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&value)?;
         }
+
         let help = "Changes by other programs to our table that were undone";
         let drift = encoder.encode_descriptor("drift_repairs", help, None, MetricType::Counter)?;
         ConstCounter::new(number(report.drift.repairs)).encode(drift)?;
+
         let help = "Addresses that outgoing rules admit by a DNS name";
         let learned = encoder.encode_descriptor("dns_learned_addresses", help, None, MetricType::Gauge)?;
         ConstGauge::new(number(self.dns.learned() as u64)).encode(learned)?;
+
         let help = "Learned addresses that were removed before their end, because there were too many";
         let displaced =
             encoder.encode_descriptor("dns_displaced_addresses", help, None, MetricType::Counter)?;
         ConstCounter::new(number(self.dns.displaced())).encode(displaced)?;
+
         let help = "Packets that a policy has allowed or denied; of an allowed connection, only the first";
         let mut family = encoder.encode_descriptor("policy_packets", help, None, MetricType::Counter)?;
         for ((policy, is_denied), packets) in self.packets.borrow().iter() {
@@ -81,6 +85,7 @@ impl Collector for NodeGauges {
                 [("policy", policy.as_str()), ("verdict", if *is_denied { "deny" } else { "allow" })];
             ConstCounter::new(number(*packets)).encode(family.encode_family(&labels)?)?;
         }
+
         encode_host_state(&mut encoder, &state)?;
         encode_peers(&mut encoder, &status, self.cluster.tick)
     }

@@ -1,4 +1,5 @@
-//! The metrics about all members, from their reports. A restricted host has no port that Prometheus could scrape.
+//! The metrics about all members, taken from their reports to the leader. They also cover restricted hosts, which have no port that
+//! Prometheus could scrape.
 
 use std::fmt;
 use std::time::Duration;
@@ -73,7 +74,8 @@ const GAUGES: [Gauge; 7] = [
 ];
 
 impl MemberGauges {
-    /// Empty without a leader, and on a replica: if all hosts are scraped, the series must not grow with the square of their number.
+    /// Fetches the reports. The result has no members without a leader, or on a replica: if all hosts are scraped, the number of series
+    /// must not grow with the square of their number.
     pub(crate) async fn read(cluster: &ClusterHandle) -> Result<MemberGauges, ApiError> {
         let mut gauges = MemberGauges { own_name: cluster.node_name.to_string(), members: Vec::new() };
         if cluster.records.raft().status().is_replica {
@@ -105,6 +107,7 @@ impl Collector for MemberGauges {
                 }
             }
         }
+
         let help = "1 for the state that the host has reported last";
         let mut family = encoder.encode_descriptor("member_state", help, None, MetricType::Gauge)?;
         for Member { record, state, .. } in &self.members {
@@ -112,6 +115,7 @@ impl Collector for MemberGauges {
                 .encode_family(&[("host", record.name.as_str()), ("state", state.protection.as_str())])?
                 .encode_gauge(&1.0)?;
         }
+
         let help = "1 for each kind of gap in the protection of the host";
         let mut family = encoder.encode_descriptor("member_gap", help, None, MetricType::Gauge)?;
         for Member { record, state, .. } in &self.members {

@@ -26,16 +26,17 @@ pub(crate) enum ClusterTarget {
     Plan,
     ListTokens,
     CreateToken,
-    /// The id of the token.
+    /// Revoke the join token with this id.
     RevokeToken(String),
-    /// The id or name of the member.
+    /// Promote the member with this id or name.
     Promote(String),
-    /// The id or name of the member.
+    /// Demote the member with this id or name.
     Demote(String),
-    /// The id or name of the member.
+    /// Remove the member with this id or name.
     Remove(String),
-    /// The id or name of the member, like the next two.
+    /// Restrict the member with this id or name.
     Restrict(String),
+    /// Lift the restriction of the member with this id or name.
     Unrestrict(String),
     /// Remove the member, and revoke what was created with its credentials.
     RemoveStolen(String),
@@ -55,7 +56,7 @@ pub(crate) enum ClusterTarget {
     RotateAuthority,
     ListCredentials,
     CreateCredential,
-    /// The id of the credential.
+    /// Revoke the credential with this id.
     RevokeCredential(String),
     /// Revoke the credentials of a user or of a host.
     RevokeCredentials,
@@ -80,7 +81,8 @@ pub(crate) enum Access {
     Reader,
     /// Any role except that of a restricted node.
     Unrestricted,
-    /// An unrestricted node, which has checked the role of its own client. It has the credentials of an administrator, too.
+    /// Only an unrestricted node, which has checked the role of its own client. Such a node can be trusted with that, because it also has
+    /// the credentials of an administrator.
     Node,
     /// An administrator, or root on this host. The request changes only this host.
     Owner,

@@ -1,4 +1,5 @@
-//! The kinds of Kubernetes that this API shows.
+//! The built-in kinds of Kubernetes that this API serves, read-only. Nodes and namespaces are derived from the store. The other kinds are
+//! always empty, and exist because Calico's programs list them.
 
 use serde_json::{Value, json};
 use time::OffsetDateTime;
@@ -33,7 +34,7 @@ pub(crate) const ROOTS: [(&str, &str); 3] = [
 /// The version of the core group.
 pub(crate) const CORE: &str = "v1";
 
-/// Returns the cell of an object.
+/// Extracts the value of one table column from an object.
 type CellOf = fn(&Value) -> Value;
 
 impl CoreKind {
@@ -76,7 +77,7 @@ impl CoreKind {
         !matches!(self, CoreKind::Namespace | CoreKind::Node)
     }
 
-    /// The answer to a write.
+    /// The error message for an attempt to write this kind.
     pub(crate) fn refusal(self) -> String {
         let why = match self {
             CoreKind::Namespace => "a namespace exists while an object uses it",

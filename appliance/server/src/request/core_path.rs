@@ -1,4 +1,4 @@
-//! Paths of the kinds of Kubernetes, for example below `/api/v1/`.
+//! Parses the paths of Kubernetes' built-in kinds, such as `/api/v1/nodes/web1`.
 
 use http::Method;
 
@@ -19,7 +19,7 @@ pub(crate) enum CoreAction {
     Get(String),
     List,
     Watch,
-    /// It is refused.
+    /// Any write. The handler refuses it, because these kinds are read-only.
     Write,
 }
 
@@ -50,12 +50,14 @@ pub(crate) fn parse(
         [plural, ref rest @ ..] => (None, plural, rest),
         [] => return Err(RouteError::NotFound),
     };
+
     let kind = CoreKind::from_plural(api_version, plural).ok_or(RouteError::NotFound)?;
     if (namespace.is_some() && !kind.namespaced())
         || (namespace.is_none() && kind.namespaced() && !rest.is_empty())
     {
         return Err(RouteError::NotFound);
     }
+
     let reads = method == Method::GET;
     let action = match rest {
         _ if !reads && rest.len() <= 2 => CoreAction::Write,

@@ -1,4 +1,7 @@
-//! Parses the method, path and query of a request.
+//! Parses the method, path and query of a request into a `Target`, by which the router chooses the handler.
+//!
+//! `cluster_route` parses the paths below `/cluster/`, and `core_path` those of Kubernetes' built-in kinds. The handlers use `options` for
+//! the query parameters and `decode` for the body.
 
 pub(crate) mod cluster_route;
 pub(crate) mod continue_token;
@@ -208,6 +211,7 @@ pub(crate) fn parse(method: &Method, path: &str, query: &str) -> Result<Target, 
     if let Some((_, target, allowed)) = FIXED.iter().find(|(fixed, ..)| *fixed == path) {
         return if allowed == method { Ok(target.clone()) } else { Err(RouteError::MethodNotAllowed) };
     }
+
     if let Some(rest) = path.strip_prefix(cluster_route::ROOT) {
         return cluster_route::parse(method, rest).map(Target::Cluster);
     }
@@ -220,6 +224,7 @@ pub(crate) fn parse(method: &Method, path: &str, query: &str) -> Result<Target, 
         let (group, version) = rest.split_once('/').ok_or(RouteError::NotFound)?;
         return get_only(method, Target::OpenApiV3Group(served_version(group, version)?));
     }
+
     let rest = path.strip_prefix("/apis/").ok_or(RouteError::NotFound)?;
     let segments: Vec<&str> = rest.split('/').collect();
     match segments[..] {
@@ -267,11 +272,13 @@ fn resource(
         (plural, [name, "status"]) => return status(method, group, plural, name),
         _ => return Err(RouteError::NotFound),
     };
+
     let kind = Kind::from_plural(group, plural).ok_or(RouteError::NotFound)?;
     let all_namespaces = kind.namespaced() && namespace.is_none();
     if (!kind.namespaced() && namespace.is_some()) || (all_namespaces && name.is_some()) {
         return Err(RouteError::NotFound);
     }
+
     let verb = verb(method, name.is_some(), query).ok_or(RouteError::MethodNotAllowed)?;
     if all_namespaces && matches!(verb, Verb::Create | Verb::DeleteCollection) {
         return Err(RouteError::MethodNotAllowed);

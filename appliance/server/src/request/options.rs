@@ -122,7 +122,7 @@ impl<'q> Query<'q> {
         self.get(name).map(parse).transpose()
     }
 
-    /// The token of the next page, which contains its own version.
+    /// Parses `continue`. The token contains its own revision, so the request may not name a `version` too.
     fn next(self, version: Option<u64>) -> Result<Option<ContinueToken>, ApiError> {
         let Some(text) = self.get("continue") else { return Ok(None) };
         if version.is_some_and(|version| version > 0) {
@@ -190,6 +190,7 @@ pub(crate) fn list_options(kind: Kind, query: &str) -> Result<ListOptions, ApiEr
     let exact = query.exact(version)?;
     let next = query.next(version)?;
     let limit = query.integer("limit")?.and_then(|limit| usize::try_from(limit).ok());
+
     let until = query.get("until").filter(|_| kind == Kind::Revision).map(|text| {
         let detail = "must be a time such as 2026-12-24T18:00:00Z";
         OffsetDateTime::parse(&text, &Rfc3339).map_err(|_| list_invalid("until", Rule::Forbidden, detail))
@@ -203,6 +204,7 @@ pub(crate) fn list_options(kind: Kind, query: &str) -> Result<ListOptions, ApiEr
             Some(BanFilter::Of(text.parse().map_err(invalid)?))
         }
     };
+
     Ok(ListOptions {
         bans,
         selection: query.selection(kind)?,

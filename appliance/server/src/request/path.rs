@@ -1,4 +1,4 @@
-//! Decodes path segments.
+//! What the parsers of paths share: the decoding of one segment, and the error for a request that fits no route.
 
 use appliance_registry::error::ApiError;
 use appliance_resources::Status;
@@ -15,7 +15,7 @@ pub(crate) enum RouteError {
 /// The longest name of an object or a namespace.
 const SEGMENT_BYTES_MAX: usize = 253;
 
-/// Decodes a path segment. A name with a slash could reach the keys of another kind.
+/// Percent-decodes a path segment. A name with a slash is refused, because it could reach the keys of another kind.
 pub(crate) fn segment(raw: &str) -> Result<String, RouteError> {
     let decoded = percent_decode_str(raw).decode_utf8().map_err(|_| RouteError::NotFound)?;
     if decoded.is_empty() || decoded.len() > SEGMENT_BYTES_MAX || decoded.contains('/') {

@@ -11,7 +11,7 @@ const MAGIC: &[u8] = b"k8s\0";
 #[error("the body is not a Kubernetes protobuf message")]
 pub(crate) struct Malformed;
 
-/// A field with a length. Numbers are skipped: no field that is read here is one.
+/// A length-delimited field. Numeric fields are skipped, because a review needs none of them.
 struct Field<'b> {
     number: u64,
     bytes: &'b [u8],
@@ -19,6 +19,7 @@ struct Field<'b> {
 
 /// A self subject access or rules review in its JSON form.
 pub(crate) fn review(body: &[u8]) -> Result<Value, Malformed> {
+    // Field 2 of the envelope is the object, and field 2 of the object is its spec.
     let envelope = fields(body.strip_prefix(MAGIC).ok_or(Malformed)?)?;
     let raw = last(&envelope, 2).unwrap_or(&[]);
     let spec = fields(last(&fields(raw)?, 2).unwrap_or(&[]))?;
@@ -61,6 +62,8 @@ fn fields(mut bytes: &[u8]) -> Result<Vec<Field<'_>>, Malformed> {
     let mut fields = Vec::new();
     while !bytes.is_empty() {
         let tag = varint(&mut bytes)?;
+
+        // The low three bits are the wire type: 0 is a varint, 1 has 64 bits, 2 has a length, and 5 has 32 bits.
         let skip = match tag & 7 {
             0 => {
                 varint(&mut bytes)?;

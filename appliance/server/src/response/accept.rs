@@ -85,7 +85,7 @@ pub(crate) enum Aggregated {
 struct Alternative<'h> {
     media_type: &'h str,
     parameters: Vec<(&'h str, &'h str)>,
-    /// In thousandths: the grammar allows three digits.
+    /// The value of `q` in thousandths, because the grammar allows three decimal digits.
     quality: u16,
 }
 

@@ -1,4 +1,4 @@
-//! Request and response bodies.
+//! Reads request bodies within limits of size and time, and defines `ApiBody`, the body of every response.
 
 use std::convert::Infallible;
 use std::pin::{Pin, pin};
@@ -127,7 +127,7 @@ pub(crate) async fn discard<B: RequestBody>(body: B, limit: DrainLimit) {
             }
         }
     };
-    // The response is the same in any case.
+    // The result is ignored, because the client gets the same response either way.
     let _ = tokio::time::timeout(limit.timeout, drain).await;
 }
 

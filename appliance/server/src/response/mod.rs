@@ -51,10 +51,10 @@ pub(crate) fn error_response(error: &ApiError) -> Response<ApiBody> {
 /// Many clients accept only short headers.
 const WARNING_CHARS_MAX: usize = 256;
 
-/// The limit for a warning with its parts, which only `ctl` gets.
+/// The length limit for a warning in its typed form, which only `ctl` gets.
 const PARTS_CHARS_MAX: usize = 1_024;
 
-/// The warnings in the headers of a response.
+/// An extension of a response that keeps its warnings as typed messages, for `add_warning_parts`.
 #[derive(Clone, Default)]
 struct SentWarnings(Vec<Message>);
 
@@ -75,7 +75,8 @@ pub(crate) fn warn(
     response
 }
 
-/// Shortens a huge warning, and removes its control characters. If that changes the text, only the marks of its objects stay typed.
+/// Shortens a huge warning, and removes its control characters. If that changes the text, the warning becomes plain text, and keeps only
+/// its references to objects.
 fn for_header(warning: Message) -> Message {
     let whole = warning.to_string();
     let text: String = whole.chars().filter(|c| !c.is_control()).take(PARTS_CHARS_MAX).collect();
@@ -87,7 +88,8 @@ fn for_header(warning: Message) -> Message {
     marks.fold(Message::from(text), |short, mark| short.about(&mark.object, &mark.field))
 }
 
-/// Repeats the warnings with their parts. Only `ctl` gets this header, because other clients limit the size of all headers.
+/// Adds a header that repeats the warnings as typed messages, in which commands are separate from the text. Only `ctl` gets it, because
+/// other clients limit the size of all headers.
 pub(crate) fn add_warning_parts(response: &mut Response<ApiBody>) {
     if let Some(SentWarnings(warnings)) = response.extensions_mut().remove()
         && let Ok(json) = serde_json::to_vec(&warnings)

@@ -241,7 +241,7 @@ impl Renderer {
     }
 }
 
-/// Built without `json!`, which would copy all rows.
+/// Builds a Kubernetes `Table`. It avoids `json!`, which would copy all rows.
 fn table(kind: impl Described, version: MetaVersion, metadata: &Value, rows: Vec<Value>) -> Value {
     Value::from_iter([
         ("kind", "Table".into()),

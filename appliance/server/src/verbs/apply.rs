@@ -28,6 +28,7 @@ pub(crate) async fn apply(api: &Api, call: &Call<'_>, scope: &Scope, body: &Byte
     let author = call.author_with_request_id()?;
     let time = creation_time(author.time);
     let writer = Writer { manager: &options.manager, time: &time };
+
     let body = decode::yaml(body)?;
     if body.value.pointer("/metadata/managedFields").is_some_and(|fields| !fields.is_null()) {
         return Err(Status::bad_request("metadata.managedFields must be nil").into());
@@ -75,7 +76,7 @@ fn merge(
     })
 }
 
-/// The merged object has valid types, because both of its parts have.
+/// Decodes the merged object. A failure is an internal error, because both inputs of the merge had valid types.
 fn decode_merged(object: Value) -> Result<AnyResource, ApiError> {
     AnyResource::from_value(object, Unknown::Keep).map_err(|error| Status::internal(error).into())
 }

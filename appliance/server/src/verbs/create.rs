@@ -33,9 +33,10 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, scope: &Scope, body: &Byt
     api.write_response(call, &renderer, StatusCode::CREATED, written, warnings)
 }
 
-/// Attempts to generate a free name.
+/// How many names are tried for an object with `generateName`.
 const GENERATE_ATTEMPTS: usize = 8;
 
+/// Writes the object. If it has `generateName` and no name, the name gets a random suffix.
 async fn store(
     api: &Api,
     call: &Call<'_>,

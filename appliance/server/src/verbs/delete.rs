@@ -31,6 +31,7 @@ pub(crate) async fn delete(api: &Api, call: &Call<'_>, scope: &Scope, body: &Byt
             let status = Status::success(key.kind, &key.name, uid_of(&record.value).as_deref());
             let mut response = warn(json(StatusCode::OK, &status), &opened);
             if call.ctl_version().is_some() && !options.dry_run {
+                // A Status names no revision, so tell `ctl` the range of revisions in which the deletion lies.
                 for revision in [first, api.registry.reader().revision()] {
                     response.headers_mut().append(DELETED_WITHIN_HEADER, revision.0.into());
                 }
@@ -56,7 +57,7 @@ pub(crate) fn opened_by(api: &Api, key: &ResourceKey) -> Vec<Message> {
     unprotected::without(reader, &api.for_warnings, &deletions, &cascade.dependents)
 }
 
-/// The warning for an operator who expects that the object is gone.
+/// Warns that the object still exists, because it waits for its finalizers.
 fn waits(key: &ResourceKey, record: &Record) -> String {
     let finalizers = finalizers::awaited(record).join(", ");
     format!("{key} is not deleted yet, and stays in force until its finalizers are removed: {finalizers}")

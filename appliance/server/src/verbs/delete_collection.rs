@@ -21,6 +21,7 @@ pub(crate) async fn delete_collection(api: &Api, call: &Call<'_>, scope: &Scope,
     let options = delete_options(call.query, call.decode(body)?.map(|body| body.value))?;
     let list = list_options(scope.kind, call.query)?;
     let renderer = call.renderer()?;
+
     let page = page::read(&api.registry, scope, &list).await?;
     let mut deleted: Vec<Record> = Vec::with_capacity(page.records.len());
     let mut opened = Vec::new();
@@ -37,6 +38,7 @@ pub(crate) async fn delete_collection(api: &Api, call: &Call<'_>, scope: &Scope,
             Err(error) => return Err(after_deleting(deleted.len(), error)),
         }
     }
+
     let body = renderer.list(scope.kind, &page.metadata, &deleted)?;
     Ok(warn(answer(StatusCode::OK, renderer.representation.format, body), &opened))
 }

@@ -1,6 +1,7 @@
 //! Decides whether a past change concerns one host, for `history HOST`.
 //!
-//! A rule is judged by the labels that the host has now. An unprotected host counts as protected, so its history has the rules that wait for it.
+//! A rule is judged by the labels that the host has now. An unprotected host is treated as if it were protected, so its history also shows
+//! the rules that will apply once it is.
 
 use appliance_analysis::tracer::{KINDS, PreparedPolicy};
 use appliance_dataplane::policy::relevance::Relevance;
@@ -56,7 +57,7 @@ impl<'a> HostFilter<'a> {
     fn is_affected(&self, event: &Event) -> bool {
         let Some(key) = event.key.as_str().and_then(ResourceKey::parse) else { return false };
 
-        // Commands create these objects for the first host that needs them.
+        // Commands create the shared objects for the first host that needs them, so these changes are not about any one host.
         let is_shared = self.shared_policies.contains(&key)
             || (key.kind == Kind::Tier && protection::is_tier_of_commands(&key.name));
         let is_read_by_hosts = key.kind == Kind::Node || stored::is_enforced(&event.key);

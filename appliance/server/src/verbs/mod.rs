@@ -1,4 +1,5 @@
-//! The handlers for objects, one file for each verb. [`trials`] and [`revisions`] are the kinds that need more than the registry.
+//! The handlers for stored objects, with one file for each of Kubernetes' verbs. Most kinds go straight to the registry. [`trials`] and
+//! [`revisions`] handle the two kinds that need more.
 
 pub(crate) mod apply;
 pub(crate) mod create;

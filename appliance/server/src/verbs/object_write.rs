@@ -12,7 +12,7 @@ use crate::api::Api;
 use crate::call::Call;
 
 impl Api {
-    /// Stores a new object. A new trial begins.
+    /// Stores a new object. If it is a Trial, this starts the trial.
     pub async fn create(
         &self,
         call: &Call<'_>,
@@ -27,7 +27,8 @@ impl Api {
         self.write(call, author).create(resource, options.dry_run).await
     }
 
-    /// Changes an object. `plan` is that of [`appliance_registry::write::Write::update`]. The first decision about a trial ends it.
+    /// Changes an object. `plan` calculates the new object from the current one, as in [`appliance_registry::write::Write::update`]. An
+    /// update that sets the decision of an undecided Trial ends that trial.
     pub async fn update(
         &self,
         call: &Call<'_>,

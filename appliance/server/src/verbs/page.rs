@@ -34,6 +34,7 @@ pub(crate) async fn read(
     if let Some(page) = of_many_sets(registry, scope, options).await? {
         return Ok(page);
     }
+
     let (revision, mut records) = match (&options.next, options.freshness) {
         (Some(token), _) => {
             let revision = Revision(token.revision);
@@ -48,12 +49,14 @@ pub(crate) async fn read(
         }
         (None, freshness) => select(registry, scope, &options.selection, freshness).await?,
     };
+
     if let Some(ContinueToken { after, .. }) = &options.next {
         records.retain(|record| suffix(scope.kind, &record.key) > after.as_str());
     }
     let limit = options.limit.unwrap_or(usize::MAX);
     let remaining = records.len().saturating_sub(limit);
     records.truncate(limit);
+
     let last = records.last().filter(|_| remaining > 0);
     let next = last.map(|last| token(scope.kind, revision, &last.key));
     // As in Kubernetes, the number is only known without selectors.
@@ -62,8 +65,8 @@ pub(crate) async fn read(
     Ok(Page { metadata, records })
 }
 
-/// Reads only the keys of one page, so that no page copies all bans. It has no count of the rest, and can be shorter than its limit.
-/// `None` for other requests, and if the sets are few.
+/// The fast path for a page of GlobalNetworkSets when there are very many, as with bans. It reads only the records of this page. The page
+/// has no count of the rest, and can be shorter than its limit. Returns `None` for other requests, and if the sets are few.
 async fn of_many_sets(
     registry: &Registry,
     scope: &Scope,
@@ -79,6 +82,7 @@ async fn of_many_sets(
     if keys.len() <= SETS_READ_MAX {
         return Ok(None);
     }
+
     let (revision, after) = if let Some(token) = &options.next {
         registry.wait_until_fresh(Freshness::Exact(token.revision)).await?;
         (Revision(token.revision), token.after.clone())
@@ -86,6 +90,7 @@ async fn of_many_sets(
         registry.wait_until_fresh(options.freshness).await?;
         (registry.reader().revision(), String::new())
     };
+
     let after = Key::from(ResourceKey::global(scope.kind, after).path());
     let mut last = keys.into_iter().filter(|key| *key > after).nth(limit.saturating_sub(1));
     let end = last.clone();
@@ -94,6 +99,7 @@ async fn of_many_sets(
         Err(ListError::TooOld { .. } | ListError::Removed { .. }) => return Err(too_old()),
         listed => listed.map_err(Status::internal)?,
     };
+
     // Sets that were deleted since the first page make this one longer.
     if records.len() > limit {
         records.truncate(limit);
@@ -118,7 +124,7 @@ async fn records_at(
     registry.wait_until_fresh(Freshness::Exact(revision.0)).await?;
     let prefix = prefix(scope, &options.selection);
     let mut records = if Kind::POLICY.contains(&scope.kind) {
-        // The old versions of objects with other names may be missing.
+        // Read only the requested name, because the history may lack the old versions of other objects.
         let ending = options.selection.required_name().map(|name| format!("/{name}"));
         let is_wanted =
             move |key: &Key| ending.as_ref().is_none_or(|ending| key.as_bytes().ends_with(ending.as_bytes()));

@@ -40,7 +40,7 @@ pub(crate) async fn patch(api: &Api, call: &Call<'_>, scope: &Scope, body: &Byte
     change(api, call, scope, patch, admission::update).await
 }
 
-/// Server-side apply is not supported here: it would need separate owners for the fields of the status.
+/// Patches the status of an object. Server-side apply is not supported here: it would need separate owners for the fields of the status.
 pub(crate) async fn patch_status(api: &Api, call: &Call<'_>, scope: &Scope, body: &Bytes) -> Answer {
     let patch = read(call.content_type(), body, &ACCEPTED_FOR_STATUS)?;
     change(api, call, scope, patch, admission::update_status).await

@@ -23,10 +23,12 @@ pub(crate) async fn replace(
     let options = call.write_options("UpdateOptions")?;
     let renderer = call.renderer()?;
     let key = scope.key();
+
     let expected =
         Expected { kind: scope.kind, namespace: scope.namespace.as_deref(), name: Some(&key.name) };
     let body = call.decode(body)?.ok_or_else(|| Status::bad_request("the body of the request is empty"))?;
     let incoming = incoming::read(expected, body, options.field_validation)?;
+
     let mut warnings = Vec::new();
     let plan = |current: &Current| {
         admission::check_uid(&incoming.resource, &current.resource)?;

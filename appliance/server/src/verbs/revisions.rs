@@ -1,4 +1,5 @@
-//! `Revision` objects: the changes of the past with their authors, made from the history of the store.
+//! Serves `Revision` objects, which `history` shows: the past changes with their authors. They are not stored, but built from the history
+//! of the store.
 //!
 //! A list has the newest revision first. It contains the changes of objects, and with the parameter `audit` the administrative
 //! actions. The field selector `spec.changes` finds those of one kind or one object, and the parameter `until` omits those after a time.
@@ -77,6 +78,7 @@ async fn get(api: &Api, call: &Call<'_>, scope: &Scope) -> Answer {
         Err(_) => None,
     };
     let Some(change) = change else { return Err(not_found(&api.registry, &key)?.into()) };
+
     let changes = change.events.iter().filter_map(|event| whole_change(event)).collect();
     let spec = RevisionSpec {
         commands: commands(&change, |_| true),
@@ -121,6 +123,7 @@ async fn page(registry: &Registry, options: &ListOptions) -> Result<(ListMetadat
     let before =
         options.next.as_ref().and_then(|token| token.after.parse().ok()).map_or(newest.next(), Revision);
     let limit = options.limit.unwrap_or(usize::MAX);
+
     let cached = if options.host.is_some() { registry.policy().await? } else { Arc::default() };
     let endpoint = options.host.as_ref().and_then(|name| cached.policy.future_endpoint(name));
     let host = options.host.as_ref().map(|name| HostFilter::new(name, &cached.policy, endpoint.as_ref()));
@@ -134,7 +137,7 @@ async fn page(registry: &Registry, options: &ListOptions) -> Result<(ListMetadat
     {
         let Some(mut outline) = history.outline(revision)? else { continue };
         if let Some(BanFilter::Of(address)) = options.bans {
-            // One revision can end a thousand bans.
+            // Keep only the bans of this address, because one revision can end a thousand bans.
             outline
                 .changes
                 .retain(|change| net_in_key(&change.key).is_some_and(|net| net.contains(&address)));
@@ -165,7 +168,7 @@ async fn page(registry: &Registry, options: &ListOptions) -> Result<(ListMetadat
     Ok((ListMetadata { revision: newest, next, remaining: None }, records))
 }
 
-/// `words` are in lower case.
+/// Whether the revision contains all `words`, which must be in lower case.
 fn has_words(spec: &RevisionSpec, words: &[String]) -> bool {
     let texts = || {
         let names = spec.changes.iter().map(|change| &change.name);
@@ -212,7 +215,7 @@ pub(crate) fn outline_spec(
 
 /// The commands for the wanted objects of a change.
 fn commands(change: &PastChange, is_wanted: impl Fn(&Key) -> bool) -> Vec<String> {
-    // The command for its objects would be `unprotect`, but the host stays closed.
+    // A purge gets no commands: the deletion of its objects would read as `unprotect`, but the host stays closed.
     if purges_host(change) {
         return Vec::new();
     }
@@ -258,7 +261,7 @@ fn adds_member(change: &PastChange) -> bool {
     created.any(|event| event.key.as_str().is_some_and(|key| key.starts_with(MEMBERS)))
 }
 
-/// The spec names an administrative action only if `whole` has the events of the revision.
+/// Builds the spec of a Revision. It names an administrative action only if `whole` has the events of the revision.
 pub(crate) fn spec(author: &Author, changes: Vec<ObjectChange>, whole: Option<&PastChange>) -> RevisionSpec {
     let action = whole.and_then(action);
     let (address, Provenance { host, credential, person, .. }) = Provenance::from_source(&author.source);

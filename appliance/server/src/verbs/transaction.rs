@@ -61,14 +61,16 @@ pub(crate) fn authorise(call: &Call<'_>) -> Result<(), ApiError> {
 
 pub(crate) async fn transact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let mut options = call.write_options("TransactionOptions")?;
-    // A warning for one of many objects would be overlooked.
+    // Refuse unknown fields, because a warning about one of many objects would be overlooked.
     if options.field_validation == FieldValidation::Warn {
         options.field_validation = FieldValidation::Strict;
     }
+
     let body = call.decode(body)?.ok_or_else(|| Status::bad_request("the body of the request is empty"))?;
     if let Some(duplicate) = body.duplicates.first() {
         return Err(Status::bad_request(format!("strict decoding error: {duplicate}")).into());
     }
+
     let changes = changes(call, &options, operations(body.value)?, &place)?;
     let committed = api.write(call, call.author_with_request_id()?).transact(&changes, &options).await;
     match committed {
@@ -79,6 +81,7 @@ pub(crate) async fn transact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
             let mut warnings = warnings::unprotected::after_write(reader, kept, revision, &unstored);
             warnings.extend(api.warnings_of_state(call, &unstored, &written));
             warnings.extend(warnings::notes(written.iter()));
+
             let results = changes.iter().zip(effects).map(|(change, effect)| result(change, effect));
             let answer = Transaction {
                 kind: "Transaction".to_owned(),
@@ -147,7 +150,7 @@ fn causes(object: String, error: &ApiError) -> Vec<StatusCause> {
     fields.iter().map(cause).collect()
 }
 
-/// The same as facts for `ctl`.
+/// The causes of one refused operation in the typed form that `ctl` reads.
 fn invalid_fields(object: String, status: &Status) -> Vec<InvalidField> {
     let cause = status.cause();
     let fields = status.failure.as_ref().map(|failure| failure.invalid_fields.clone()).unwrap_or_default();
@@ -201,6 +204,7 @@ pub(crate) fn changes(
     if errors.is_empty() { Ok(changes) } else { Err(refused(count, errors, place)) }
 }
 
+/// Parses one operation, and checks that the caller may do it.
 fn change(call: &Call<'_>, options: &WriteOptions, operation: Value) -> Result<Change, ApiError> {
     let Value::Object(mut operation) = operation else {
         return Err(Status::bad_request("an operation must be an object").into());
@@ -218,6 +222,7 @@ fn change(call: &Call<'_>, options: &WriteOptions, operation: Value) -> Result<C
         namespace: Some(namespace).filter(|namespace| !namespace.is_empty()),
         name: Some(name).filter(|name| !name.is_empty()),
     };
+
     match kind {
         Kind::NodeReport => return Err(admission::node_reports_are_read_only(scope.name.as_deref())),
         Kind::Trial => return Err(Status::bad_request("a Trial cannot be part of a transaction").into()),
@@ -226,6 +231,7 @@ fn change(call: &Call<'_>, options: &WriteOptions, operation: Value) -> Result<C
     if kind == Kind::Revision {
         return Err(revisions::read_only());
     }
+
     let (verb, mode) = match operation.get("operation").and_then(Value::as_str) {
         Some("create") => (Verb::Create, Some(Mode::Create)),
         Some("replace") => (Verb::Update, Some(Mode::Replace)),
@@ -234,6 +240,7 @@ fn change(call: &Call<'_>, options: &WriteOptions, operation: Value) -> Result<C
         _ => return Err(Status::bad_request("operation must be create, replace, apply or delete").into()),
     };
     call.authorise(verb, &scope)?;
+
     let (uid, version) = (text("/metadata/uid"), text("/metadata/resourceVersion"));
     let (key, action) = match mode {
         None => {

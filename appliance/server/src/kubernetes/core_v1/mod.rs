@@ -59,7 +59,7 @@ async fn get(api: &Api, call: &Call<'_>, kind: CoreKind, name: &str) -> Answer {
     Ok(answer(StatusCode::OK, view.renderer.representation.format, body))
 }
 
-/// The response always has all objects: `limit` has no effect.
+/// Lists a core kind. The response always has all objects, so `limit` has no effect.
 async fn list(api: &Api, call: &Call<'_>, kind: CoreKind, query: &str) -> Answer {
     let options = list_options(Kind::Node, query)?;
     if options.next.is_some() {

@@ -17,6 +17,7 @@ pub(crate) fn node(stored: &Record, revision: Revision) -> Option<Value> {
     let name = metadata.get("name")?.clone();
     metadata["resourceVersion"] = revision.to_string().into();
     metadata["labels"]["kubernetes.io/hostname"] = name.clone();
+
     // Calico's programs read the addresses of a host from these annotations.
     for (field, annotation) in [
         ("/spec/bgp/ipv4Address", "projectcalico.org/IPv4Address"),
@@ -26,6 +27,7 @@ pub(crate) fn node(stored: &Record, revision: Revision) -> Option<Value> {
             metadata["annotations"][annotation] = address.clone();
         }
     }
+
     let mut addresses = Vec::new();
     for address in stored.pointer("/spec/addresses").and_then(Value::as_array).into_iter().flatten() {
         let kind = if address["type"] == "ExternalIP" { "ExternalIP" } else { "InternalIP" };
@@ -33,6 +35,7 @@ pub(crate) fn node(stored: &Record, revision: Revision) -> Option<Value> {
         addresses.push(json!({"type": kind, "address": ip}));
     }
     addresses.push(json!({"type": "Hostname", "address": name}));
+
     let ranges = stored.pointer("/status/podCIDRs").cloned();
     let spec = ranges.map_or_else(|| json!({}), |all| json!({"podCIDR": all[0], "podCIDRs": all}));
     Some(json!({"kind": "Node", "apiVersion": "v1", "metadata": metadata, "spec": spec,
@@ -63,7 +66,7 @@ impl NamespaceTemplate {
             "spec": {}, "status": {"phase": "Active"}})
     }
 
-    /// The same on every member, and always the same for a name.
+    /// Derives the uid of a namespace from its name and the cluster id, so that every member always returns the same one.
     fn uid(&self, name: &str) -> String {
         let hash = Sha256::digest(format!("{}/namespaces/{name}", self.cluster_id));
         let mut bytes = [0; 16];

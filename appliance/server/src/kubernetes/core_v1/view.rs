@@ -1,4 +1,4 @@
-//! The objects of one core kind, as a list and as events.
+//! Presents one kind of Kubernetes' core group, such as Node, as a list and as watch events. The objects are derived from the store.
 
 use std::sync::Arc;
 

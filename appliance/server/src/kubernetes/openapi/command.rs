@@ -1,4 +1,4 @@
-//! The path and the definition of Command, which is no stored kind.
+//! The OpenAPI path and definition of `Command`. It is not a stored kind, so the code for the other kinds does not generate them.
 
 use appliance_resources::command::{Command, KIND, PATH};
 use serde_json::{Value, json};
@@ -9,13 +9,14 @@ pub(super) const GROUP: &str = "appliance";
 
 const DEFINITION: &str = "appliance.v1.Command";
 
-/// Adds both to a document.
+/// Adds the path and the definition to an OpenAPI document.
 pub(super) fn add(version: Version, document: &mut Value) {
     let kind = json!({"group": GROUP, "version": "v1", "kind": KIND});
     let mut definition = Command::definition();
     definition["description"] =
         "A command that needs no manifest, such as protect or allow. It can only be created.".into();
     definition["x-kubernetes-group-version-kind"] = json!([kind]);
+
     let mut operation = json!({"operationId": "createCommand", "x-kubernetes-action": "post", "x-kubernetes-group-version-kind": kind});
     let mut parameters: Vec<Value> = WRITE.iter().map(|query| parameter(version, "query", *query)).collect();
     if version == Version::V2 {
@@ -31,6 +32,7 @@ pub(super) fn add(version: Version, document: &mut Value) {
         operation["responses"] = json!({"201": {"description": "Created", "content": content}});
         document["components"]["schemas"][DEFINITION] = definition;
     }
+
     operation["parameters"] = parameters.into();
     document["paths"][PATH] = json!({"post": operation, "parameters": []});
 }

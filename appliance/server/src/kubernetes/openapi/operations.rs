@@ -1,4 +1,4 @@
-//! The paths of each kind, and the options of each request.
+//! Generates the `paths` of an OpenAPI document: the URLs of each kind, with their methods and query parameters.
 
 use appliance_resources::Kind;
 use serde_json::{Map, Value, json};
@@ -7,7 +7,7 @@ use super::definition_name;
 use crate::request::{STATUS_VERBS, Verb};
 use crate::verbs::patch;
 
-/// The version of OpenAPI. They write parameters, bodies and references differently.
+/// The version of OpenAPI. The two versions write parameters, bodies and references differently.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Version {
     V2,
@@ -117,6 +117,7 @@ fn operation(version: Version, kind: Kind, verb: Verb, path: &str) -> Value {
             {"group": kind.group(), "version": kind.version(), "kind": kind.name()},
         "responses": {"200": response(version, kind, verb)},
     });
+
     let mut parameters: Vec<Value> =
         query(verb).map(|parameter| self::parameter(version, "query", parameter)).collect();
     let media_types = match verb {

@@ -1,6 +1,7 @@
 //! Writes an OpenAPI document of version 2 in protobuf, for `kubectl` before version 1.27.
 //!
-//! The messages are those of `OpenAPIv2.proto` in `google/gnostic`. Only the fields that `kubectl` reads are written.
+//! The messages and their field numbers are those of `OpenAPIv2.proto` in `google/gnostic`. Only the fields that `kubectl` reads are
+//! written.
 
 use serde_json::Value;
 
@@ -18,7 +19,7 @@ impl Message {
         self.0.extend_from_slice(bytes);
     }
 
-    /// Writes seven bits in each byte, the lowest first. The highest bit is set if more follow.
+    /// Writes a varint: seven bits in each byte, the lowest first. The highest bit is set if more follow.
     fn number(&mut self, mut number: u64) {
         while number >= 0x80 {
             self.0.push(number as u8 | 0x80);
@@ -27,7 +28,7 @@ impl Message {
         self.0.push(number as u8);
     }
 
-    /// Writes a text, unless the value is none.
+    /// Writes a string field. Does nothing if the value is not a string.
     fn text(&mut self, field: u32, value: &Value) {
         if let Some(text) = value.as_str() {
             self.bytes(field, text.as_bytes());
@@ -93,7 +94,7 @@ fn operation(message: &mut Message, operation: &Value) {
     message.texts(7, &operation["consumes"]);
     let parameters = operation["parameters"].as_array().into_iter().flatten();
     for parameter in parameters.filter(|parameter| parameter["in"] == "query") {
-        // The item is a parameter, which is no body, but in the query.
+        // The nested messages are `ParametersItem`, `Parameter`, `NonBodyParameter` and `QueryParameterSubSchema`.
         message.message(8, |item| {
             item.message(1, |item| item.message(2, |item| item.message(3, |item| query(item, parameter))));
         });

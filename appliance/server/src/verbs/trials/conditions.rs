@@ -45,9 +45,11 @@ pub(crate) async fn check(
     }
     let here = enforced_here(api, trial, open)?;
     let note = check_connection(call, &here).map_err(refused)?;
+
     let (voters, hosts) = tokio::join!(check_voters(api.cluster()), Hosts::ask(api.cluster(), open));
     voters.map_err(|why| refused(why.into()))?;
     let hosts = hosts?;
+
     let mut objections = hosts.objections();
     objections.extend(endpoint_without_host(api.cluster(), trial)?);
     if !objections.is_empty() && !trial.spec.force {
@@ -58,13 +60,15 @@ pub(crate) async fn check(
             .then(" (spec.force)");
         return Err(Status::conflict_because(Kind::Trial, &trial.metadata.name, &why).into());
     }
+
     call.warnings.add(objections);
     call.warnings.add(hosts.warning("may not have tried the change, and gets it when it is back"));
     api.registry.wait_until_fresh(Freshness::Latest).await?;
     Ok(note)
 }
 
-/// A misspelled node leaves the real host open, so each login and each probe would work.
+/// Returns an objection if a HostEndpoint in the trial names a node that is not a member. A misspelled name leaves the real host open, so
+/// every login and every probe would work.
 fn endpoint_without_host(cluster: &ClusterHandle, trial: &Trial) -> Result<Option<String>, ApiError> {
     let members = cluster.records.members_local()?;
     let endpoints = trial
@@ -116,11 +120,13 @@ fn check_connection(call: &Call<'_>, here: &TrialInForce) -> Result<String, Mess
     if DecisionFlags::parse(call.query).quiet {
         return Ok("kept by --keep-if-quiet, without a new login".to_owned());
     }
+
     let logins = call.possible_logins();
     // The connections of others must not stop an operator at the console.
     if !logins.is_empty() && !call.session().is_some_and(|session| session.starts_with(AT_CONSOLE)) {
         return check_possible_logins(&logins, here).map(|()| String::new()).map_err(Message::from);
     }
+
     let session = call.session().ok_or_else(|| {
         Message::from("the request comes from this host and not from an SSH session, ")
             .then("so it does not prove that you can log in; ")
@@ -137,6 +143,7 @@ fn check_connection(call: &Call<'_>, here: &TrialInForce) -> Result<String, Mess
         }
         Err(NoLogin::Disproved(why) | NoLogin::Unknown(why)) => return Err(why.into()),
     };
+
     match &here.connections {
         Some(before) if !before.contains(&session) => Ok(String::new()),
         Some(_) if at_console.is_some() => Err(format!(
@@ -149,7 +156,8 @@ fn check_connection(call: &Call<'_>, here: &TrialInForce) -> Result<String, Mess
     }
 }
 
-/// The operator has one of these connections. A new one from another address than the old ones can be that of a password guesser.
+/// Checks the login of an operator whose connection is one of `logins`, but not known exactly. A new connection from another address than
+/// the old ones proves nothing, because it can be that of a password guesser.
 fn check_possible_logins(logins: &[TcpConnection], here: &TrialInForce) -> Result<(), String> {
     let before = here.connections.as_ref().ok_or(NOT_LISTED)?;
     let (old, new): (Vec<TcpConnection>, Vec<TcpConnection>) =
@@ -190,7 +198,7 @@ fn remote_login(ssh_connection: &str) -> Result<TcpConnection, NoLogin> {
     Err(NoLogin::Disproved(why.to_owned()))
 }
 
-/// An open connection works under any policy, so it proves nothing.
+/// The refusal for a connection that is older than the trial. An open connection works under any policy, so it proves nothing.
 const TOO_OLD: &str = "This connection is older than the change. Log in again. \
                        If you have just done so, OpenSSH has reused the old connection; add `-o ControlPath=none` to `ssh`.";
 
@@ -220,7 +228,7 @@ async fn check_voters(cluster: &ClusterHandle) -> Result<(), String> {
     ))
 }
 
-/// Tries all addresses at once, because one without an answer would use the whole time.
+/// Whether any of the addresses accepts a connection. All are tried at once, because a silent one would use up the time limit.
 async fn reaches_one(addresses: Vec<String>) -> bool {
     !addresses.is_empty()
         && select_ok(addresses.into_iter().map(TcpStream::connect).map(Box::pin)).await.is_ok()

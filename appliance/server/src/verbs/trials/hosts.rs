@@ -1,4 +1,5 @@
-//! Asks all hosts whether they enforce a trial. Their reports can be some seconds old, so a decision does not use them.
+//! Asks all hosts directly whether they enforce a trial, when it is confirmed or aborted. Their regular reports can be some seconds old,
+//! which is too old for that decision.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,7 +19,8 @@ use crate::enforcement::silent_hosts;
 /// Time limit for the answers.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The same for a replica, which asks through another member. A late confirmation must reach the hosts before their trial ends.
+/// Time limit for the whole request, which a replica sends through another member. It is short, because a late confirmation must reach the
+/// hosts before their trial ends.
 const TOTAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The hosts that are not known to enforce a trial.

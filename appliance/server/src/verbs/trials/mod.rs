@@ -1,4 +1,5 @@
-//! Writes of `Trial` objects: a create begins a trial, and a change of `spec.decision` ends it.
+//! Writes of `Trial` objects. A trial is a change that the hosts enforce at once, and that reverts unless it is confirmed in time. Creating
+//! the object begins the trial, and setting `spec.decision` ends it.
 //!
 //! Each object of a trial passes the checks of a transaction ([`super::transaction`]), and the caller needs the permission to write it.
 //! [`conditions`] protects operators from the confirmation of a change that has locked them out.
@@ -50,6 +51,7 @@ impl Api {
         AnyResource::from(trial.clone())
             .validate_write(None)
             .map_err(|errors| Status::invalid(Kind::Trial, &trial.metadata.name, &errors))?;
+
         let (name, put) = (trial.metadata.name.clone(), trial.spec.put.len());
         let changes = changes(call, options, &trial.spec)?;
         check_kinds(&changes)?;
@@ -89,7 +91,7 @@ impl Api {
     pub(crate) async fn wait_in_force(&self, trial: &str, created: Revision) {
         let mut here = self.options.trial.clone();
         let in_force = here.wait_for(|here| here.as_ref().is_some_and(|here| here.is(trial, created)));
-        // A host that does not enforce the trial refuses the confirmation.
+        // A timeout is not an error here, because a host that does not enforce the trial refuses the confirmation later.
         drop(timeout(BEGIN_TIMEOUT, in_force).await);
     }
 
@@ -128,15 +130,15 @@ fn changes(call: &Call<'_>, options: &WriteOptions, spec: &TrialSpec) -> Result<
         json!({"operation": "delete", "object": {"apiVersion": api_version, "kind": deletion.kind,
             "metadata": {"name": deletion.name, "namespace": namespace}}})
     });
-    // A warning for one of many objects would be overlooked.
+    // Refuse unknown fields, because a warning about one of many objects would be overlooked.
     let options = WriteOptions { field_validation: FieldValidation::Strict, ..options.clone() };
     let place = |index| place(spec.put.len(), index);
     transaction::changes(call, &options, put.chain(delete).collect(), &place)
 }
 
-/// Checks the objects that a client sends. The registry can add Nodes.
+/// Refuses the kinds that a trial cannot change. This applies only to the client's objects, and not to the Nodes that the registry can add.
 fn check_kinds(changes: &[Change]) -> Result<(), ApiError> {
-    // A change of policy may pass only with its new tests.
+    // PolicyTests are allowed, because a change of policy may pass only together with its new tests.
     let may_change = |kind: Kind| Kind::POLICY.contains(&kind) || kind == Kind::PolicyTest;
     if let Some(other) = changes.iter().find(|change| !may_change(change.key.kind)) {
         let names = Kind::POLICY.map(Kind::name).join(", ");
