@@ -1,4 +1,5 @@
-//! The plan of a command that changes rules without writing them, such as a join or the removal of a member.
+//! The request and response of `POST /cluster/plans`. They preview what a command for the cluster would open and close. Such a command,
+//! like a join or the removal of a member, changes the rules of hosts without being a write of rules.
 
 use appliance_resources::command::CommandWarning;
 use serde::{Deserialize, Serialize};

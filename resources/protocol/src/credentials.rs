@@ -1,4 +1,5 @@
-//! Join tokens, and the credentials of clients. Only the response to its creation contains a secret.
+//! The requests and responses for join tokens and for the credentials of clients. A secret is sent only once, in the response to the
+//! request that creates it.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use crate::members::Done;
 use crate::path;
 use crate::request::{Administration, Encoded, Request, post};
 
-/// The note for an administrator who lists or revokes credentials.
+/// Tells an administrator who lists or revokes credentials that old certificates have no record.
 pub fn unrecorded_note() -> Message {
     Message::default()
         .either(

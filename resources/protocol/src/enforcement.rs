@@ -14,7 +14,8 @@ pub struct EnforcementQuery {
     pub after: Option<u64>,
     /// `revision`: the last change that counts. The default is the newest one.
     pub revision: Option<u64>,
-    /// `onlySilent`: only the problems count that the node knows of, such as a host that is down, so it need not ask the leader.
+    /// `onlySilent`: report only the problems that the node already knows of, such as a host that is down. The node then need not ask the
+    /// leader.
     pub only_silent: bool,
 }
 
@@ -33,7 +34,7 @@ impl EnforcementQuery {
     }
 }
 
-/// How far the hosts are with some changes.
+/// The response: which hosts do not enforce the requested changes yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Enforcement {

@@ -10,7 +10,7 @@ pub const SKIP_TESTS_HEADER: HeaderName = HeaderName::from_static("appliance-ski
 pub const REQUEST_HEADER: HeaderName = HeaderName::from_static("appliance-request");
 /// The value of `SSH_CONNECTION` in the shell of the operator.
 pub const SESSION_HEADER: HeaderName = HeaderName::from_static("appliance-session");
-/// The ports of the host's SSH server, separated by commas. The node may not look into other processes; `ctl` may.
+/// The ports of the host's SSH server, separated by commas. `ctl` finds them, because the node may not inspect other processes.
 pub const SSH_PORTS_HEADER: HeaderName = HeaderName::from_static("appliance-ssh-ports");
 /// The SSH ports whose connections count as the operator's, separated by commas. `ctl` sends it if it cannot name its own connection.
 pub const LOGIN_PORTS_HEADER: HeaderName = HeaderName::from_static("appliance-login-ports");
@@ -31,7 +31,8 @@ pub const STATE_WARNINGS_HEADER: HeaderName = HeaderName::from_static("appliance
 /// In a response to `ctl`: `true` if the node knows of a host that is down, is too old or cannot save its rules, else `false`. Such a
 /// node serves `/cluster/enforcement`.
 pub const SILENT_HOSTS_HEADER: HeaderName = HeaderName::from_static("appliance-silent-hosts");
-/// Twice in a response to `ctl`: the first and the last revision that can be those of a deletion, whose Status names none.
+/// In the response to a deletion by `ctl`, twice: the first and the last revision at which the deletion can have happened. The Status in
+/// the body names no revision.
 pub const DELETED_WITHIN_HEADER: HeaderName = HeaderName::from_static("appliance-deleted-within");
 /// In a response to `ctl`: all `Warning` headers once more, as a JSON list of messages with their parts.
 pub const WARNING_PARTS_HEADER: HeaderName = HeaderName::from_static("appliance-warning-parts");

@@ -1,4 +1,4 @@
-//! Writes kubeconfigs: a node for its administrator, and `ctl` for the credentials that a node has issued.
+//! Writes kubeconfig files. A node writes one for its administrator, and `ctl` writes one for each credential that a node has issued.
 
 use appliance_resources::yaml;
 use base64::Engine;

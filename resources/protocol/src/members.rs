@@ -1,4 +1,5 @@
-//! Commands for members: roles, leadership, ping, feature level and recovery.
+//! The requests and responses of the commands that manage members: votes, trust, removal, leadership, ping, feature level, recovery, and
+//! joining or leaving a cluster.
 
 use std::collections::BTreeMap;
 

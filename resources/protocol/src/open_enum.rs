@@ -1,4 +1,4 @@
-//! Enum values that survive a newer version on the other side.
+//! `OpenEnum` wraps an enum in a response, so that a variant from a newer node is kept as a string and is not a decoding error.
 
 use std::fmt;
 

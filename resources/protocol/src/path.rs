@@ -47,7 +47,7 @@ pub const RESEED: &str = "/cluster/reseed";
 pub const SWITCH: &str = "/cluster/switch";
 /// `POST`: makes a removed node accept all traffic.
 pub const OPEN: &str = "/cluster/open";
-/// What a command for the cluster would open and close.
+/// `POST`: what a command for the cluster would open and close.
 pub const PLANS: &str = "/cluster/plans";
 
 /// Encodes everything in a path segment except letters, digits and `-._~`.

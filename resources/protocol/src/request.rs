@@ -1,6 +1,8 @@
 //! How a request is declared: its type implements [`Request`], which names the path, the response and the class.
 //!
-//! The class says which method of the client can send the request, so that a change of the rules cannot bypass the check for a lock-out.
+//! The *class* (`Query`, `Administration` or `Write`) decides which method of the client can send the request. So the compiler ensures that
+//! a change of the rules cannot bypass the check for a lock-out.
+//!
 //! Only stored objects, such as Calico's policies, are sent as plain JSON, which keeps their unknown fields.
 
 use std::marker::PhantomData;

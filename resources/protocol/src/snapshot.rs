@@ -1,4 +1,5 @@
-//! The results of `snapshot status` and `snapshot restore`, which work on files. A pipe gets their fields in this order.
+//! The results of `snapshot status` and `snapshot restore`, which work on files and not through the API. The output for a pipe lists the
+//! fields in the order of their declaration.
 
 use serde::Serialize;
 

@@ -48,7 +48,7 @@ pub struct ClusterStatus {
     /// What an operator should know, and may have intended.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
-    /// Older versions do not report it.
+    /// The size and the reach of the history. Older versions do not report it.
     pub history: Option<History>,
     /// The hash over all revisions of this member's store. Members with the same revision have the same.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -233,11 +233,11 @@ pub struct MemberStatus {
     pub restricted: bool,
 }
 
-/// A higher lag, in log entries, is more than a short load peak.
+/// The largest lag, in log entries, that still counts as a short load peak.
 const LAG_MAX: u64 = 1_000;
 
 impl MemberStatus {
-    /// Whether it is far behind the log.
+    /// Whether it lags by more than `LAG_MAX` log entries.
     pub fn lags(&self) -> bool {
         self.lag.is_some_and(|lag| lag > LAG_MAX)
     }

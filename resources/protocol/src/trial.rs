@@ -1,4 +1,5 @@
-//! The requests that start and end a trial. A Trial is a stored object, so the responses stay JSON.
+//! The requests that start and end a trial, which is a change that reverts unless it is confirmed in time. A Trial is a stored object, so
+//! the responses are untyped JSON.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! An Exposure says how well some hosts are protected, which of their ports are open, and what is blocked.
+//! The request and responses of an Exposure, the query behind `status`: how well some hosts are protected, which of their ports are open,
+//! and what is blocked.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -119,7 +120,7 @@ pub struct AddressStatus {
     /// Whether and why the address is blocked.
     #[serde(flatten)]
     pub verdict: BlockedAddress,
-    /// What else decides.
+    /// Notes that qualify the verdict, such as that the address is never blocked.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
     /// What else stops the address. A client that shows no view gets this only for the responding host.

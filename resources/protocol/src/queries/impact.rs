@@ -57,7 +57,7 @@ flags! {
         pub decisive: bool,
         /// In a login check: the warnings that a Command gets with its response.
         pub effects: bool,
-        /// In a login check: the result as a value.
+        /// In a login check: the field `risk`, which has the result as an enum.
         pub risk: bool,
         /// In a login check: the reasons for a trial that hold for everybody.
         pub trial: bool,
@@ -235,7 +235,7 @@ pub struct Example {
     pub to: String,
     /// Their number.
     pub count: usize,
-    /// They can be SSH sessions of the operator, so they are never ended.
+    /// Whether they can be SSH sessions of the operator. Such connections are never ended.
     pub yours: bool,
 }
 

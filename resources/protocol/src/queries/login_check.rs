@@ -60,7 +60,7 @@ impl LoginCheck {
         LoginCheck { risk: Some(Risk::None), ..LoginCheck::default() }
     }
 
-    /// Adds the check of other hosts. A lock-out that is certain counts more than one that is unknown.
+    /// Merges the check of other hosts into this one. A lock-out that is certain takes precedence over an unknown result.
     pub fn add(&mut self, other: LoginCheck) {
         self.closed_logins.extend(other.closed_logins);
         self.warnings.extend(other.warnings);

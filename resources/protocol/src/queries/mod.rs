@@ -2,7 +2,8 @@
 //!
 //! A client creates an object whose `spec` is the request. The node stores nothing, and returns the object with the response as its
 //! `status`. An older node refuses the fields that it does not know, so a request omits each new field that has its default value.
-//! `expecting` keeps the released text of the error for a `spec` that is no object.
+//!
+//! The serde attribute `expecting` on the requests keeps the error for a `spec` that is not an object as earlier releases worded it.
 
 pub mod exposure;
 pub mod identity;

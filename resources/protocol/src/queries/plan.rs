@@ -1,4 +1,5 @@
-//! The plan of a change: the rows of access that differ, and the real clients that lose access. An Impact has it only on request.
+//! The *plan* of a change: the rows of the hosts' access tables (who can reach which port) that differ before and after it, and the real
+//! clients that lose access. The response to an Impact has a plan only on request.
 
 use std::collections::{BTreeMap, BTreeSet};
 

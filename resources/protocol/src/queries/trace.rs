@@ -1,6 +1,7 @@
 //! A Trace says whether a client can connect to a server. The node calculates that, or follows real packets.
 //!
-//! The type parameters are the enums that a newer node can extend. A node uses their defaults, and a client the aliases in [`received`].
+//! The responses are generic over the enums that a newer node can extend. A node uses the default types. A client uses the aliases in
+//! [`received`], which accept unknown variants.
 
 use std::net::SocketAddr;
 
