@@ -25,7 +25,7 @@ use tokio::runtime::Runtime;
 use crate::config;
 use crate::config::layers::Layers;
 
-/// A request for a future revision waits some seconds. This client does not.
+/// How long the target `request` waits for a response. Without a limit, a request for a future revision would take some seconds.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(50);
 
 type Target = fn(&[u8]);
@@ -50,6 +50,7 @@ static TARGET: LazyLock<Target> = LazyLock::new(|| {
     found.unwrap_or_else(|| panic!("no fuzz target {wanted:?}")).1
 });
 
+/// The API server for the target `request`, with a tier, an endpoint and a policy.
 static API: LazyLock<(Runtime, Harness)> = LazyLock::new(|| {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let api = runtime.block_on(async {
@@ -71,10 +72,9 @@ static API: LazyLock<(Runtime, Harness)> = LazyLock::new(|| {
 
 fuzz_target!(|input: &[u8]| TARGET(input));
 
-/// A request as text: the method and the path, headers, an empty line, and the body.
+/// An API request as text: the method and the path, headers, an empty line, and the body.
 ///
-/// Nothing is written, so each input meets the same objects. Requests for the cluster itself have no such mode, and are
-/// left out.
+/// Each request is sent as a dry run, so every input meets the same objects. The paths with `/cluster` have no dry run, and are skipped.
 fn request(input: &[u8]) {
     let end = input.windows(2).position(|bytes| bytes == b"\n\n").unwrap_or(input.len());
     let Ok(head) = std::str::from_utf8(&input[..end]) else { return };
@@ -84,12 +84,14 @@ fn request(input: &[u8]) {
     if path.contains("/cluster") {
         return;
     }
+
     let separator = if path.contains('?') { '&' } else { '?' };
     let mut request = Request::builder().method(method).uri(format!("{path}{separator}dryRun=All"));
     for (name, value) in lines.filter_map(|line| line.split_once(": ")) {
         request = request.header(name, value);
     }
     let Ok(request) = request.body(Full::from(body.to_owned())) else { return };
+
     let (runtime, api) = &*API;
     let answer = async { tokio::time::timeout(ANSWER_TIMEOUT, api.respond(request)).await };
     let Ok(response) = runtime.block_on(answer) else { return };
@@ -140,7 +142,7 @@ fn connection(input: &[u8]) {
     appliance_cli::fuzz::read_connection(input);
 }
 
-/// A duration, a time, an address, a key or a token. What has a text of its own is read back from it.
+/// A duration, a time, an address, a key or a token. A network, a key and a host must also parse to the same value after they are printed.
 fn value(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     appliance_cli::fuzz::read_argument(&text);

@@ -1,4 +1,4 @@
-//! Addresses and names of hosts, as an operator writes them.
+//! Parses the addresses and names of hosts as an operator writes them, for example in `--advertise-address`, `--join` and `--node-name`.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -49,7 +49,7 @@ impl fmt::Display for Host {
 }
 
 impl Host {
-    /// Whether other hosts cannot connect to it.
+    /// Whether this is a loopback address or `localhost`, to which other hosts cannot connect.
     pub fn is_loopback(&self) -> bool {
         match self {
             Host::Address(address) => address.to_canonical().is_loopback(),
@@ -80,7 +80,7 @@ impl fmt::Display for JoinTarget {
     }
 }
 
-/// Upper limit, because the node's certificate contains all of them.
+/// Upper limit for the addresses that a node advertises, because its certificate contains all of them.
 pub const ADVERTISE_ADDRESSES_MAX: usize = 16;
 
 /// Parses the `host:port` of a member.
@@ -97,7 +97,7 @@ pub fn parse_member_address(text: &str) -> Result<JoinTarget, String> {
     })
 }
 
-/// The name must be valid in `spec.node` of an endpoint.
+/// Checks a node name, which must be valid in `spec.node` of an endpoint.
 pub fn parse_node_name(text: &str) -> Result<String, String> {
     name::subdomain(text).map(|()| text.to_owned())
 }

@@ -39,7 +39,7 @@ pub(crate) fn diverges() -> bool {
     selected::is("diverged")
 }
 
-/// Whether a background task returns instead of running. Another fault makes it panic here.
+/// Whether the background task with this name must return instead of running. With the fault `task-panics:NAME`, this call panics.
 pub(crate) fn ends_task(name: &str) -> bool {
     assert!(!selected::is(&format!("task-panics:{name}")), "injected fault");
     selected::is(&format!("task-returns:{name}"))

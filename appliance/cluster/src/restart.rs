@@ -36,7 +36,8 @@ impl Restart {
     }
 }
 
-/// The kernel names a process after its file, which is `exe` after [`exec`]. Call this on the main thread.
+/// Gives the process its usual name again. The kernel names a process after its file, which is `exe` after [`exec`].
+/// Call this on the main thread.
 pub fn restore_process_name() {
     let program = PathBuf::from(std::env::args_os().next().unwrap_or_default());
     if let Some(Ok(name)) = program.file_name().map(|name| CString::new(name.as_encoded_bytes())) {

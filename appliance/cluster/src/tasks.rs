@@ -1,7 +1,7 @@
-//! Watches the background tasks of a node.
+//! Runs the background tasks of a node, and reports the first one that fails.
 //!
-//! A node without one of them would look healthy, but would no longer compact its store or end trials. So the node stops when
-//! a task fails, and its service manager starts it again.
+//! A node that has lost a task would look healthy, but would, for example, no longer compact its store or end trials. So the node stops
+//! when a task fails, and its service manager starts it again.
 
 use std::collections::HashMap;
 

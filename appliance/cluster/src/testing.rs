@@ -27,7 +27,7 @@ const CLUSTER: &str = "00000000000000000000000000000001";
 pub struct TestMember {
     pub raft: Raft,
     pub cluster: ClusterHandle,
-    /// The data lives as long as this.
+    /// The data directory, which is deleted when the last clone is dropped.
     pub dir: Arc<TempDir>,
 }
 
@@ -77,6 +77,7 @@ impl TestMember {
         let options = StoreOptions { ballast_bytes: 0, ..StoreOptions::default() };
         let store = Store::open(&dir.path().join("store"), options).expect("the store opens");
         let reader = store.reader();
+
         let options = KeyringOptions {
             data_dir: dir.path(),
             cluster_id: &identity.cluster_id,
@@ -87,6 +88,7 @@ impl TestMember {
             server: "https://127.0.0.1:6443".to_owned(),
         };
         let keyring = Keyring::open(options, None, OffsetDateTime::now_utc()).expect("keys");
+
         let config = appliance_consensus::Config {
             removed,
             cluster: identity.log_cluster(),
@@ -99,6 +101,7 @@ impl TestMember {
             Box::new(drop),
         )
         .expect("raft starts");
+
         let keyring = Arc::new(keyring);
         let cluster = ClusterHandle {
             entry: None,

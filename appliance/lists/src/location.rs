@@ -1,19 +1,20 @@
-//! Resolves the header `Location` of a redirect as RFC 3986 says. Like curl, it also accepts blanks and other characters that a server
-//! should have encoded.
+//! Finds the URL to which a server redirects the download of an address list. The header `Location` is resolved as RFC 3986 says.
+//! As in curl, it may also contain blanks and other characters that the server should have encoded.
 
 use http::Uri;
 use http::uri::Authority;
 use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
 
-/// The ASCII characters that a URL cannot have. All other bytes are encoded too.
+/// The ASCII characters that a URL cannot have, and that are therefore percent-encoded. Bytes outside ASCII are always encoded.
 const FORBIDDEN: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`');
 
-/// The URL that the header stands for, without its fragment.
+/// The absolute URL that `location` stands for, without its fragment. `base` is the URL of the redirected request.
 pub(crate) fn resolve(base: &Uri, location: &[u8]) -> String {
     let location = percent_encode(location.trim_ascii(), FORBIDDEN).to_string();
     let location = location.split('#').next().unwrap_or_default();
     let (target, query) = location.split_at(location.find('?').unwrap_or(location.len()));
 
+    // `rest` is the text after `//`. It is `None` if the location names no host.
     let (scheme, rest) = match target.split_once("://") {
         Some((scheme, rest)) if !scheme.contains('/') => (scheme.to_ascii_lowercase(), Some(rest)),
         _ => ("https".to_owned(), target.strip_prefix("//")),

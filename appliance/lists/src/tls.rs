@@ -1,4 +1,5 @@
-//! The TLS settings for downloads: the certificate authorities of the system, and the time of the cluster.
+//! The TLS settings for downloading address lists. The certificate of a server is checked against the certificate authorities of the
+//! operating system, at the time of the cluster, because the clock of the host may not be set.
 
 use std::io;
 use std::path::PathBuf;
@@ -13,7 +14,7 @@ use rustls::{CertificateError, ClientConfig, Error, RootCertStore};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, UnixTime};
 
-/// Where Debian, Red Hat, SUSE and Alpine have their authorities.
+/// The files in which Debian, Red Hat, SUSE and Alpine keep the trusted certificate authorities.
 const BUNDLES: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -21,7 +22,7 @@ const BUNDLES: [&str; 4] = [
     "/etc/ssl/cert.pem",
 ];
 
-/// Certificates must be valid at `now`, which a host without a clock takes from the latest write.
+/// The settings for a download. Certificates must be valid at `now`, which a host without a clock takes from the latest write to the store.
 pub(crate) fn config(now: Time) -> Result<Arc<ClientConfig>, String> {
     if now < EARLIEST.into() {
         return Err("the clock is not set, so no certificate can be checked".to_owned());
@@ -44,6 +45,7 @@ pub(crate) fn explain(error: &io::Error) -> String {
     }
 }
 
+/// Reads the trusted authorities from the file in `SSL_CERT_FILE`, or else from the first of `BUNDLES` that exists.
 fn authorities() -> Result<RootCertStore, String> {
     let chosen = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
     let path = chosen.or_else(|| BUNDLES.iter().map(PathBuf::from).find(|path| path.exists()));

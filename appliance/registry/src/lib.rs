@@ -6,8 +6,8 @@
 //! | [`history`] | past revisions, compaction and the archive |
 //! | [`policy_cache`] | the stored policy, prepared for the evaluator |
 //! | [`expanded_change`] | the states before and after a change that is not stored |
-//! | [`bans`] | the blocks of programs, which are kept apart from the policy |
-//! | [`warnings`] | what a write probably does not mean |
+//! | [`bans`] | addresses that programs such as fail2ban block, which are kept apart from the policy |
+//! | [`warnings`] | warnings about a write that probably does not do what its author intends |
 //! | [`error`] | why a request failed |
 
 // The crate is a part of one program. Names and types explain many of its items.

@@ -1,9 +1,10 @@
-//! The options of reads and writes.
+//! The options of the registry's reads and writes. They follow the request parameters of the Kubernetes API, such as `resourceVersion`,
+//! `dryRun` and `fieldValidation`.
 
 /// How recent the state must be for a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
-    /// No version requested: linearizable.
+    /// The request has no `resourceVersion`, so the read is linearizable, and needs a quorum.
     Latest,
     /// `resourceVersion=0`: the state of this node, even without quorum.
     Any,
@@ -27,7 +28,7 @@ pub struct WriteOptions {
     pub dry_run: bool,
     /// The name of the program that writes; empty if it sent none.
     pub manager: String,
-    /// A server-side apply takes over fields of other programs.
+    /// Whether a server-side apply may take over the fields that other programs manage.
     pub force: bool,
     pub field_validation: FieldValidation,
 }
@@ -35,6 +36,8 @@ pub struct WriteOptions {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeleteOptions {
     pub dry_run: bool,
+    /// A precondition: the object must have this UID.
     pub uid: Option<String>,
+    /// A precondition: the object was last written at this revision.
     pub resource_version: Option<u64>,
 }

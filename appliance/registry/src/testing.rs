@@ -19,7 +19,7 @@ pub struct TestRegistry {
     pub registry: Registry,
     pub raft: Raft,
     pub cluster: ClusterHandle,
-    /// The data lives as long as this.
+    /// The data directory, which is deleted when the last clone is dropped.
     pub dir: Arc<TempDir>,
 }
 
@@ -32,14 +32,14 @@ impl TestRegistry {
         node
     }
 
-    /// With the highest feature level.
+    /// Like `start`, but the cluster has the highest feature level.
     pub async fn start_upgraded() -> TestRegistry {
         let node = TestRegistry::start().await;
         upgrade(&node.cluster).await;
         node
     }
 
-    /// Without objects.
+    /// The registry of this member, without the default objects.
     pub fn of(TestMember { raft, cluster, dir }: TestMember) -> TestRegistry {
         let registry = Registry::new(raft.clone(), cluster.records.reader().clone());
         TestRegistry { registry, raft, cluster, dir }
@@ -60,7 +60,8 @@ impl TestRegistry {
     }
 }
 
-/// A store with one write, which a snapshot replaces by another write with the same revision.
+/// A store whose content changes while its revision stays the same. It begins with one write, and `replace_by` restores the snapshot of
+/// another store, which has a different write at that revision.
 pub struct TwoHistories {
     store: Store,
     dir: TempDir,
@@ -105,13 +106,13 @@ pub fn with_role(kind: &str, name: &str, spec: &Value) -> Value {
     json!({"apiVersion": "projectcalico.org/v3", "kind": kind, "metadata": metadata, "spec": spec})
 }
 
-/// The selector of each rule matches all sets but one.
+/// A policy that is expensive to evaluate: rule N selects everything but the role `sN`, so it matches all network sets but one.
 pub fn costly_policy(kind: &str, rules: usize) -> Value {
     let rule = |number| json!({"action": "Deny", "source": {"selector": format!("role != 's{number}'")}});
     with_role(kind, "p", &json!({"ingress": Vec::from_iter((0..rules).map(rule))}))
 }
 
-/// The operation that stores the ban of the address with this number.
+/// The operation that bans the address 100.64.0.0 plus `number` until `end`.
 pub fn put_ban(number: u32, end: Time) -> Op {
     let address = std::net::Ipv4Addr::from_bits(0x6440_0000 + number);
     let key = ResourceKey::global(Kind::GlobalNetworkSet, format!("block-{address}.abe067-jail"));

@@ -1,4 +1,4 @@
-//! The arguments of `run`: one flag for each setting.
+//! The command line of `appliance run`. Each entry of the table `SETTINGS` becomes a flag, so clap's traits are implemented by hand.
 
 use std::collections::BTreeMap;
 
@@ -53,6 +53,7 @@ impl FromArgMatches for RunArgs {
     }
 }
 
+/// The flag of a setting. A setting without a placeholder is a switch, whose value may be omitted.
 fn flag(setting: &Setting) -> Arg {
     let help = match setting.default.filter(|_| setting.placeholder.is_some()) {
         Some(default) => format!("{} [default: {default}]", setting.help),

@@ -1,4 +1,5 @@
-//! Chooses the source of each setting. The priority is: flag, variable, file, default.
+//! Chooses the value of each setting of the node. A flag wins over an environment variable, which wins over the configuration file, which
+//! wins over the default.
 //!
 //! The flag (`--data-dir`), the environment variable (`APPLIANCE_DATA_DIR`) and the key in the configuration file
 //! (`data-dir`) are derived from the name of the setting.
@@ -71,6 +72,7 @@ fn choose(setting: &Setting, layers: &Layers, file: &BTreeMap<String, Entry>) ->
     SourcedValue { value: setting.default.map(str::to_owned), source: Source::Default, line: None }
 }
 
+/// The type of a key in the configuration file, which follows from the placeholder of its flag. An unknown key is an error.
 fn type_of(key: &str) -> Result<ValueType, String> {
     match SETTINGS.iter().find(|setting| setting.name == key).map(|setting| setting.placeholder) {
         None => Err(format!("unknown key \"{key}\"; known keys are {}", known_keys())),

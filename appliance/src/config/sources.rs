@@ -19,7 +19,7 @@ pub(crate) fn load(args: RunArgs) -> Result<Config, String> {
     config::resolve(&Layers { flags: args.flags, environment, file: read_file(args.config.as_deref())? })
 }
 
-/// Reads the named file, or the default one if it exists.
+/// Reads the named file, or the default one if it exists. Returns its path and its content.
 fn read_file(named: Option<&str>) -> Result<Option<(String, Vec<u8>)>, String> {
     let path = named.unwrap_or(CONFIG_FILE);
     let unreadable = |error: FileError| format!("{error}; set the configuration file with --config");
@@ -30,7 +30,7 @@ fn read_file(named: Option<&str>) -> Result<Option<(String, Vec<u8>)>, String> {
     Ok(bytes.map(|bytes| (path.to_owned(), bytes)))
 }
 
-/// The configuration of the systemd unit, which does not have the variables of this shell.
+/// The configuration that the node has as a systemd service: only the default file counts, and no variable of the calling shell.
 pub(crate) fn load_for_service() -> Result<Config, String> {
     config::resolve(&Layers { file: read_file(None)?, ..Layers::default() })
 }

@@ -1,4 +1,5 @@
-//! Parses the text of a setting. An error says which values are allowed.
+//! The parsers for the values of the node's settings. Each gets the text of a flag, a variable or a key in the configuration file, and its
+//! error says which values are allowed.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -80,10 +81,12 @@ pub(super) fn number<T: FromStr + PartialOrd + fmt::Display>(
     }
 }
 
-/// With a shorter interval, a busy disk would cause elections. With a longer interval, an election would take minutes.
+/// The allowed heartbeat intervals of Raft. With a shorter one, a busy disk would cause elections. With a longer one, an election would
+/// take minutes.
 const HEARTBEAT: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(10);
 
-/// Shorter times would replace voters that only restart, and keep the disk busy with snapshots.
+/// The minimum for `parse_time_or_off`. With shorter times, the cluster would replace voters that only restart, and snapshots would keep
+/// the disk busy.
 const TIME_MIN: Duration = Duration::from_secs(1);
 
 pub(super) fn parse_heartbeat(text: &str) -> Result<Duration, String> {
@@ -99,7 +102,7 @@ pub(super) fn parse_keepalive(text: &str) -> Result<Duration, String> {
     time.ok_or_else(|| "must be a time from 1s to 10m, as in 8s".to_owned())
 }
 
-/// Returns `None` for `off`. Programs that read YAML 1.1 write it back as `false`.
+/// Parses a duration, or returns `None` for `off`. `false` means the same, because programs that use YAML 1.1 rewrite `off` to it.
 pub(super) fn parse_time_or_off(text: &str) -> Result<Option<Duration>, String> {
     match (yaml::boolean(text), parse_duration(text)) {
         (Some(false), _) => Ok(None),

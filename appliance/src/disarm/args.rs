@@ -1,4 +1,5 @@
-//! The arguments of `appliance disarm` and `appliance arm`.
+//! The arguments of `appliance disarm`, which opens all ports of this host for a limited time, and of `appliance arm`, which ends that
+//! time.
 
 use std::time::Duration;
 

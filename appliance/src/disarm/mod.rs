@@ -1,7 +1,7 @@
-//! `appliance disarm` and `appliance arm`: root on this host opens it for a limited time, and closes it again.
+//! The emergency commands: `appliance disarm` opens all ports of this host for a limited time, and `appliance arm` ends that time early.
 //!
-//! The commands change only the kernel (`appliance_dataplane::disarm`), so they work if the node, its store or the disk
-//! does not. There is no API for this: stolen credentials of the cluster must not open a host.
+//! The commands change only the kernel (`appliance_dataplane::disarm`), so they work even if the node, its store or the disk has failed.
+//! Only root on the host can run them. There is no API for this, because stolen credentials of the cluster must not open a host.
 
 pub(crate) mod args;
 mod record;
@@ -30,6 +30,7 @@ pub(crate) fn disarm(args: DisarmArgs) -> Result<(), CommandError> {
             format!("this host is not \"{name}\"; nothing was changed. Use the name that `hostname` prints");
         return Err(message.into());
     }
+
     firewall.disarm(args.duration)?;
     let ends = format_time(OffsetDateTime::now_utc() + args.duration);
     print(format!("{name} is open until {ends}. To close it now, run `appliance arm`."));
@@ -62,7 +63,7 @@ fn open_firewall() -> Result<Firewall, CommandError> {
     Ok(Firewall::open(TABLE)?)
 }
 
-/// The question does not show the name, so that the operator notices a terminal of another host.
+/// Asks the operator to type the host's name. The prompt does not show the name, so that an operator in the wrong terminal notices it.
 fn ask_for_name(duration: Duration) -> Result<String, CommandError> {
     let minutes = duration.as_secs().div_ceil(60);
     ask(&format!(

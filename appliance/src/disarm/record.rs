@@ -1,6 +1,6 @@
-//! The record of each use of `disarm` and `arm`: a line of JSON in the data directory.
+//! Records each use of `appliance disarm` and `appliance arm` for audits, as a line of JSON in the data directory.
 //!
-//! If the disk does not accept it in time, the line goes to the log of the kernel.
+//! If the write fails or takes too long, the line goes to the kernel log instead.
 
 use std::fs::OpenOptions;
 use std::io::{self, IsTerminal, Write, stdin};
@@ -21,7 +21,7 @@ const KERNEL_LINE_BYTES_MAX: usize = 900;
 
 const KERNEL_LOG: &str = "/dev/kmsg";
 
-/// Who used a command, when, and why.
+/// Builds the record of who used a command, when, and why. `until` is the end of a disarm.
 pub(super) fn new(command: &str, until: Option<String>, reason: String) -> DisarmSpec {
     let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
     let terminal = stdin().is_terminal().then(|| std::fs::read_link("/proc/self/fd/0").ok()).flatten();
@@ -40,11 +40,14 @@ pub(super) fn new(command: &str, until: Option<String>, reason: String) -> Disar
 pub(super) fn write(record: &DisarmSpec, data_dir: Option<String>) -> Result<(), String> {
     // JSON has no line breaks and no control characters in its texts.
     let line = serde_json::to_string(record).unwrap_or_default();
+
+    // A broken disk can block a write forever, so the write runs on its own thread.
     let (done, written) = mpsc::channel();
     let copy = line.clone();
     std::thread::spawn(move || done.send(append(data_dir, &copy)));
     let result =
         written.recv_timeout(DISK_TIMEOUT).unwrap_or_else(|_| Err("the disk does not answer".to_owned()));
+
     result.map_err(|error| match write_to_kernel_log(&line) {
         Ok(()) => format!("{error}; the record is in the log of the kernel"),
         Err(second) => format!("{error}; there is no record, because {KERNEL_LOG} fails, too: {second}"),
@@ -63,10 +66,10 @@ fn data_dir_of_node(flag: Option<String>) -> PathBuf {
 }
 
 fn write_to_kernel_log(line: &str) -> io::Result<()> {
-    // The number is the level "warning".
+    // The prefix `<4>` is the log level "warning".
     let mut line = format!("<4>appliance: {line}").into_bytes();
     line.truncate(KERNEL_LINE_BYTES_MAX);
-    // Without it, the kernel shows the line only after the next one.
+    // Without a newline, the kernel shows the line only after the next one.
     line.push(b'\n');
     OpenOptions::new().write(true).open(KERNEL_LOG)?.write_all(&line)
 }

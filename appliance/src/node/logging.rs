@@ -1,4 +1,4 @@
-//! Logs to standard error, one line per event, with RFC 3339 times in UTC.
+//! Sets up the log of the node. It goes to standard error, with one line per event and RFC 3339 times in UTC.
 
 use std::io::{IsTerminal, stderr};
 

@@ -14,12 +14,13 @@ use crate::node::systemd;
 /// In the run directory: a hash of the settings, and how often a join with them was refused.
 const FILE: &str = "refused-joins";
 
-/// So many refusals end the node at once, so that `systemctl start` reports the error.
+/// After each of this many first refusals, the node exits without a pause, so that `systemctl start` reports the error.
 const REFUSALS_WITHOUT_PAUSE: u32 = 3;
 
+/// The first pause. Each further refusal doubles it.
 const PAUSE_MIN: Duration = Duration::from_secs(4);
 
-/// A device joins within this time after an operator has admitted it. It is below `TimeoutStartSec` of the unit.
+/// The longest pause, and so the longest delay of a join after an operator has admitted the host. It is below the unit's `TimeoutStartSec`.
 const PAUSE_MAX: Duration = Duration::from_secs(5 * 60);
 
 /// Counts a refusal, and waits until the node may exit.

@@ -1,4 +1,4 @@
-//! The background tasks that start when the store, Raft and enforcement run. The node stops if one of them fails.
+//! The list of the node's background tasks, in groups that start once the store, Raft and enforcement run. The node stops if a task fails.
 //!
 //! A new task needs a line here. Periodic work of the leader implements `LeaderTask` (`consensus/src/driver/leader_task.rs`), and changes
 //! objects through `appliance/registry/src/write/if_unchanged.rs`.
@@ -98,6 +98,7 @@ pub(super) fn of_policy(
         records: cluster.data_dir.join(layout::DATAPLANE).join(layout::DISARMS),
         report: report.clone(),
     };
+
     // The reporter returns if it is switched off, and after its alarm that it cannot list the interfaces.
     let addresses = address_reporter::run(cluster.clone(), !config.no_report_addresses, report.clone());
     tasks.spawn_with("address reporter", Lifetime::Finite, addresses);
@@ -105,6 +106,7 @@ pub(super) fn of_policy(
         "network reporter",
         network_reporter::run(cluster.clone(), !config.no_report_addresses, report),
     );
+
     tasks.spawn("failing tests", failing_tests::run(registry.clone(), cluster.alarms.clone()));
     tasks.spawn("block audit", block_audit::run(registry.clone(), node_name.clone(), cluster.alarms.clone()));
     if !cluster.restricted {

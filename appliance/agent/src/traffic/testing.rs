@@ -1,4 +1,4 @@
-//! For tests: records and listings without a kernel.
+//! Helpers for the tests of `traffic`. They build a host's traffic records without a kernel, and list the flows in them.
 
 use std::sync::Arc;
 
@@ -13,6 +13,7 @@ use super::recent::Recent;
 use super::records::Records;
 use super::worked::Worked;
 
+/// The time of the tests' queries, in seconds.
 pub(super) const NOW: u32 = 100;
 
 pub(super) fn empty_records() -> Records {
@@ -28,6 +29,7 @@ pub(super) fn empty_records() -> Records {
     )
 }
 
+/// The result of a query for all flows up to `NOW`, including scans.
 pub(super) fn traffic(records: &Records) -> HostTraffic {
     records.select(
         NOW,
@@ -48,6 +50,7 @@ pub(super) fn flows(records: &Records) -> Vec<String> {
     lines
 }
 
+/// The decision about an incoming packet, attributed to `name`.
 pub(super) fn decided(verdict: Outcome, name: &str) -> Option<Decided> {
     let decision = Arc::new(Decision::by(verdict, name.into()));
     Some(Decided { direction: Direction::Incoming, decision, rule: None })

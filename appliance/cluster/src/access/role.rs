@@ -1,6 +1,6 @@
-//! The roles of callers.
+//! The roles that an authenticated caller of the API can have. The server decides by the role whether it allows a request.
 
-/// What a user may do. The permissions of the server have the details.
+/// What a caller may do, in outline. The server crate defines the exact permissions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Role {
     /// May do everything.
@@ -11,12 +11,13 @@ pub enum Role {
     Viewer,
     /// The node of this name. It writes only its own Node and NodeReport.
     Node(String),
-    /// The node of this name, on a restricted host. It renews its certificate, and reads the status of the nodes.
+    /// The node of this name on a restricted host, which may not change policy. It renews its certificate, and reads the status of the
+    /// nodes.
     Restricted(String),
 }
 
 impl Role {
-    /// The group that represents the role in certificates and reviews.
+    /// The Kubernetes group that stands for the role, in certificates and in the responses to reviews such as `kubectl auth whoami`.
     pub fn group(&self) -> &'static str {
         match self {
             Role::Admin => "appliance:admin",

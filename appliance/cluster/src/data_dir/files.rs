@@ -24,7 +24,7 @@ pub struct FileError {
     source: io::Error,
 }
 
-/// Adds the action that failed and the path to an error of the system.
+/// Returns a function for `map_err` that adds the failed action and the path to an I/O error.
 pub fn cannot(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> FileError {
     move |source| FileError { action, path: path.to_owned(), source }
 }
@@ -56,7 +56,7 @@ pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, FileErro
 /// Replaces the file atomically and durably.
 pub fn write(path: &Path, content: &[u8]) -> Result<(), FileError> {
     let temporary = path.with_extension("new");
-    // A file that a crash left may have another mode.
+    // A temporary file that a crash has left behind may have another mode.
     remove(&temporary)?;
     let write = || -> io::Result<()> {
         let mut file = OpenOptions::new().write(true).create_new(true).mode(FILE_MODE).open(&temporary)?;
@@ -123,7 +123,7 @@ pub(crate) fn with_prefix(directory: &Path, prefix: &str) -> Result<Vec<PathBuf>
     Ok(found.map(|entry| entry.path()).collect())
 }
 
-/// A name in a directory for which `wanted` returns true.
+/// The name of any entry of the directory for which `wanted` returns true.
 pub(crate) fn find_name(
     directory: &Path,
     wanted: impl Fn(&str) -> bool,

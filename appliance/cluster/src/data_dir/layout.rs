@@ -12,7 +12,7 @@ pub(crate) const LOCK: &str = "lock";
 /// The cluster and the member that the directory belongs to.
 pub(crate) const IDENTITY: &str = "identity.json";
 
-/// The hardware on which the member ran first.
+/// Identifies the hardware on which the member ran first, so that a node can notice that its disk may be a copy.
 pub(crate) const HARDWARE: &str = "hardware.json";
 
 /// The replicated store.
@@ -30,7 +30,7 @@ pub(crate) const INCOMING: &str = "incoming";
 /// Snapshot files that the node writes periodically.
 pub(crate) const SNAPSHOTS: &str = "snapshots";
 
-/// The last enforced ruleset.
+/// The folder with the last enforced ruleset, and with other files that describe the host and not the member.
 pub const DATAPLANE: &str = "dataplane";
 
 /// The record of each `appliance disarm` and `appliance arm`; below [`DATAPLANE`], because a recovery keeps this folder.
@@ -39,7 +39,7 @@ pub const DISARMS: &str = "disarms.jsonl";
 /// In [`DATAPLANE`]: the flows of the last days, and the last match of each rule.
 pub const TRAFFIC: &str = "traffic.json";
 
-/// In [`DATAPLANE`]: the last changes that this host has enforced, by which it notices a cluster that has lost them.
+/// In [`DATAPLANE`]: the last changes that this host has enforced. With them, the host notices if its cluster has lost changes.
 pub const APPLIED: &str = "applied.json";
 
 /// In [`DATAPLANE`]: the policy that this host enforced when its node last stopped, which it compares with that of a new store.
@@ -51,7 +51,7 @@ pub const LOST_RULES: &str = "lost-rules";
 /// In [`DATAPLANE`]: present while the last ruleset is that of a disk image, which any protection of a cluster may replace.
 pub(crate) const IMAGE_RULES: &str = "image-rules";
 
-/// In [`DATAPLANE`]: the id of the member whose join may open this host.
+/// In [`DATAPLANE`]: a person's consent that a join replaces the rules of this host; contains the id of the new member.
 pub(crate) const CONSENT: &str = "consent.json";
 
 /// In [`DATAPLANE`]: present while the node leaves one of its ports to another program; followed by the port.
@@ -72,7 +72,7 @@ pub(crate) const JOIN: &str = "join.json";
 /// The identity and the keys from `ctl join`. They replace the content of this directory at the next start.
 pub const JOINING: &str = "joining";
 
-/// The objects that this host has brought along to its cluster, until they are written there.
+/// The objects that this host brings into a cluster with `join --keep-rules`, until they are written there.
 pub const HANDOVER: &str = "handover.json";
 
 /// For the operator: the objects of this host that its join has not written. They are limited to this host.

@@ -1,4 +1,5 @@
-//! Remembers the ports of this node at which it has found another program, so that it does not take them after a reboot.
+//! Remembers which of the node's own ports, such as 6443, another program was using when the node wanted to listen. The node does not
+//! listen on such a port again, so that it cannot take the port from that program by starting first after a reboot.
 //!
 //! Each port has an empty file, which the operator can delete. The files describe the host and not the member, so they stay after a
 //! join, a recovery and a reset without `--open`.
@@ -16,7 +17,7 @@ pub const ALARM: &str = "ports";
 /// The name of the alarm about the programs that have a port of the node at another address.
 pub const SHARED_ALARM: &str = "shared-ports";
 
-/// From now on, the node does not listen on this port.
+/// Marks a port as taken by another program, so that the node does not listen on it.
 pub fn add(data_dir: &Path, port: u16) -> Result<(), FileError> {
     files::create_directory(&data_dir.join(layout::DATAPLANE))?;
     files::write(&path(data_dir, port), b"")

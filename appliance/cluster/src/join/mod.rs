@@ -1,12 +1,13 @@
-//! How a node becomes a member of a cluster.
+//! How a node becomes a member of a cluster. This folder has both sides of a join.
 //!
-//! The new node sends a request ([`client`], [`protocol`]) to a member, which adds it ([`service`]) if it may join ([`permission`],
-//! [`attempt`], [`reserved_names`], [`copies`]). It enters the Raft group only if the member can connect to it ([`reachability`]).
+//! The [`client`] on the new node sends a request ([`protocol`]) to the [`service`] of any member. That member checks whether the node may
+//! join ([`permission`], [`reserved_names`], [`copies`]), and adds it in one transaction ([`attempt`]). The node enters the Raft group only
+//! if the member can connect to it ([`reachability`]).
 //!
-//! A host of our own that may not join is reported ([`refused_hosts`]), and an operator can admit it ([`replacement`]). That includes a
-//! host that comes back with an old certificate ([`returning`]).
+//! If a refused host has a token or an old certificate ([`returning`]) of this cluster, the member reports it ([`refused_hosts`]), and an
+//! operator can admit it ([`replacement`]).
 //!
-//! On a member, `--join` finds the cluster again ([`search`]). [`switch`] lets a node join that has a cluster already.
+//! On a node that is a member already, `--join` finds the cluster again ([`search`]), and `ctl join` changes to another one ([`switch`]).
 
 pub(crate) mod attempt;
 pub mod client;

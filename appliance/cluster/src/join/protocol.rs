@@ -18,10 +18,11 @@ use crate::records::{JOIN_PROTOCOL, MemberId, MemberRecord};
 /// The path of the request.
 pub const PATH: &str = "/cluster/join";
 
-/// The path at which the same request only gets a [`JoinPreview`]. An older member would ignore a parameter, and add the node.
+/// The path at which the same request gets a [`JoinPreview`] and changes nothing. A query parameter would not do, because an older member
+/// would ignore it and add the node.
 pub const PREVIEW_PATH: &str = "/cluster/join-preview";
 
-/// Maximum size of that response.
+/// Maximum size of the response with a `JoinPreview`.
 pub const PREVIEW_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// The request of a node that wants to become a member.
@@ -63,7 +64,7 @@ pub struct JoinRequest {
     /// The data of the replaced member was first used on other hardware, so it may be a copy.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_moved: bool,
-    /// The ports of the host's SSH server. They stay open if the token has labels.
+    /// The ports of the host's SSH server. A token with labels protects the host, and these ports then stay open.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub ssh_ports: BTreeSet<u16>,
     /// Set by a node that does not join, because its data belongs to this other cluster. The member logs it.
@@ -91,18 +92,18 @@ pub struct JoinResponse {
     /// Raft group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) seal_key: Option<String>,
-    /// The cluster from whose data a recovery has made this one. Its hosts can then join through the new member, too.
+    /// If a recovery has created this cluster: the id of the old cluster, whose hosts can then join through the new member too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovered_from: Option<String>,
-    /// The Raft group and the new node. It receives all others from the store.
+    /// The members of the Raft group, and the new node. The node learns about all other members from the store.
     pub members: Vec<MemberAddresses>,
 }
 
-/// What a node needs to calculate the effect of its join. Each member can read the same.
+/// The response at `PREVIEW_PATH`: the data from which a node calculates the effect of its join. Every member can read this data anyway.
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "result", rename_all = "camelCase")]
 pub enum JoinPreview {
-    /// The join would be refused. The join itself says why.
+    /// The join would be refused. Only a real join request gets the reason.
     Refused,
     /// The token is valid for this node.
     Admitted(Box<PlannedJoin>),
@@ -116,7 +117,7 @@ pub struct PlannedJoin {
     pub policy: String,
     /// The record of the new member.
     pub member: MemberRecord,
-    /// The objects of the protection in the token.
+    /// The objects with which the token would protect the host.
     pub objects: Vec<serde_json::Value>,
 }
 
@@ -140,6 +141,7 @@ impl JoinRequest {
             let version = version.chars().filter(char::is_ascii_graphic).take(64).collect();
             return Err(JoinRefusal::Protocol { theirs: protocol, version });
         }
+
         let request: JoinRequest = serde_json::from_slice(body).map_err(malformed)?;
         parse_node_name(&request.name).map_err(|reason| {
             JoinRefusal::Malformed(format!("node name {:?} is invalid: {reason}", request.name))
@@ -154,6 +156,7 @@ impl JoinRequest {
         if request.belongs_to.as_ref().is_some_and(|cluster| cluster_number(cluster).is_none()) {
             return Err(JoinRefusal::Malformed("belongsTo is not a cluster id".to_owned()));
         }
+
         let theirs = clock::from_ms(request.now_ms);
         if !clock::agree(theirs, now) {
             return Err(JoinRefusal::Clock { node: request.name, theirs, ours: now, wrong: None });

@@ -1,4 +1,4 @@
-//! Why a member does not add a node.
+//! The reasons for which a member refuses a request to join, each with its message and its HTTP status.
 //!
 //! The member logs the text, and the new node shows it to its operator. So every text says what to do.
 
@@ -50,7 +50,7 @@ pub enum JoinRefusal {
     OtherCluster { cluster: String },
     #[error(transparent)]
     Token(#[from] TokenRefusal),
-    /// The token has ended, and only a new one helps.
+    /// The token is no longer valid, and the host needs a new one.
     #[error("{message}")]
     NeedsToken { code: u16, message: Message },
     /// An operator can admit the host as it is, unless another member has its name.
@@ -134,8 +134,8 @@ impl JoinRefusal {
         self.code().0 < 500
     }
 
-    /// The status code of the response, and its reason. The new node retries after 503. `AlreadyExists` tells nodes of all versions
-    /// to keep their key, because an approval would name it.
+    /// The HTTP status of the response, and its reason. The new node retries after 503. With the reason `AlreadyExists`, nodes of all
+    /// versions keep their private key, because an operator's approval would name the fingerprint of that key.
     pub fn code(&self) -> (u16, Reason) {
         match self {
             JoinRefusal::Malformed(_)

@@ -1,8 +1,8 @@
 //! The addresses of the members, and requests to them.
 //!
-//! [`own_addresses`] are those of this node. [`peer_directory`] follows those of the others in the store, and keeps them in the
-//! [`peers_file`] for a start without data. [`member_client`] calls the API of another member. A host that reaches none of
-//! these addresses uses its [`entry`], perhaps through a [`proxy`].
+//! [`own_addresses`] has the addresses of this node. [`peer_directory`] watches those of the other members in the store, and copies them to
+//! the [`peers_file`] for a start without data. [`member_client`] calls the API of another member. A host that reaches none of these
+//! addresses uses its [`entry`], which is the address through which it has joined, perhaps with an HTTP [`proxy`].
 
 pub mod entry;
 pub mod member_client;

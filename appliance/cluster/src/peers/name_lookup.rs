@@ -1,7 +1,7 @@
-//! DNS lookups of the host names in the members' addresses.
+//! Resolves the DNS names in the members' addresses, for `peer_directory`.
 //!
-//! Policy must not block the way to another member. So a name keeps its last addresses while its name server does not
-//! answer. Lookups run concurrently: each may take seconds.
+//! The policy must never block the connections between members, so their IP addresses must be known at all times. A name therefore keeps
+//! its last addresses while its name server does not respond. Lookups run concurrently, because each may take seconds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -13,7 +13,7 @@ use futures_util::future::BoxFuture;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-/// The wait before a name is looked up again that has no addresses yet.
+/// The pause after a failed lookup of a name that has no addresses yet.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// Time limit for one lookup.
@@ -62,10 +62,12 @@ impl NameLookup {
         self.names.clone().into_iter().for_each(|name| self.start(name, Duration::ZERO));
     }
 
+    /// Looks up a name after `wait`, unless a lookup of it is pending already.
     fn start(&mut self, name: String, wait: Duration) {
         if !self.pending.insert(name.clone()) {
             return;
         }
+
         let (resolver, permits) = (self.resolver.clone(), self.permits.clone());
         self.running.spawn(async move {
             tokio::time::sleep(wait).await;
@@ -77,6 +79,7 @@ impl NameLookup {
                 let _permit = permit;
                 lookup.await
             });
+
             let addresses = match tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await {
                 Ok(Ok(addresses)) => addresses,
                 Ok(Err(panic)) => Err(panic.into()),
@@ -98,6 +101,7 @@ impl NameLookup {
                 return false;
             }
         };
+
         self.pending.remove(&name);
         match addresses {
             Ok(addresses) if !addresses.is_empty() && self.names.contains(&name) => {

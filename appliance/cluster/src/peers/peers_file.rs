@@ -23,11 +23,11 @@ pub struct MemberAddresses {
     pub id: MemberId,
     /// The node name.
     pub name: String,
-    /// `host:port` for its peers.
+    /// Each `host:port` at which the other members connect to it.
     pub peer: Vec<String>,
     /// `host:port` of its API.
     pub api: Vec<String>,
-    /// Empty: no site is configured.
+    /// The name of the member's site. Empty if none is configured.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub site: String,
 }
@@ -66,7 +66,7 @@ pub fn load_others(data_dir: &Path, identity: &NodeIdentity) -> Vec<MemberAddres
     members.filter(|peer| peer.id != identity.member_id).collect()
 }
 
-/// Reads the hosts of this member to which other hosts can connect.
+/// Reads this member's own addresses and DNS names, without those to which other hosts cannot connect.
 pub fn load_own_hosts(data_dir: &Path, identity: &NodeIdentity) -> Vec<Host> {
     let members = load(data_dir, &identity.cluster_id);
     let own = members.iter().filter(|peer| peer.id == identity.member_id).flat_map(|own| &own.api);

@@ -1,11 +1,12 @@
-//! The header `Retry-After` of RFC 9110, with which a server or a proxy asks for a pause.
+//! Parses the HTTP header `Retry-After` of RFC 9110, with which a proxy or the server of an address list asks for a pause.
 
 use std::time::{Duration, SystemTime};
 
-/// A longer pause is probably a mistake.
+/// Upper limit for the pause. A longer one is probably a mistake.
 const PAUSE_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
-/// The pause in a value of the header. A date is compared with the header `Date`, because the clock of this host can be wrong.
+/// The pause that `value` asks for, either in seconds or as the date of its end. `date` is the header `Date` of the same response. If it is
+/// present, it is used as the current time, because the clock of this host can be wrong.
 pub fn parse(value: &str, date: Option<&str>) -> Option<Duration> {
     let value = value.trim();
     let pause = if value.bytes().all(|byte| byte.is_ascii_digit()) && !value.is_empty() {

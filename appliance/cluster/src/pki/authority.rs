@@ -17,10 +17,10 @@ use crate::address::Host;
 use crate::clock;
 use crate::pki::certificate::{Certificate, InvalidCertificate};
 
-/// Stands before the generation in the name of each authority but the first one of a cluster.
+/// Precedes the generation in the name of a CA, as in `appliance cluster ID authority 2`. The first CA of a cluster has neither.
 const GENERATION_WORD: &str = " authority ";
 
-/// Longer than a host is used. `appliance ctl ca rotate` replaces a CA earlier.
+/// How long a CA is valid, which is longer than any host is in use. `appliance ctl ca rotate` replaces a CA earlier.
 const AUTHORITY_LIFETIME: Duration = Duration::days(20 * 365);
 
 /// The certificates of clients are valid from this time before they are issued, for hosts whose clock is behind.
@@ -120,7 +120,7 @@ impl Authority {
         Authority::from_pem(pem).map_err(IssueError::Failed)
     }
 
-    /// Returns the reason if the certificate and key are not those of a CA.
+    /// Loads a CA from its certificate and private key. The error says why they are not those of a CA.
     pub fn from_pem(pem: Pem) -> Result<Authority, String> {
         let certificate = Certificate::from_pem(&pem.certificate).map_err(|error| error.to_string())?;
         let key = KeyPair::from_pem(&pem.key).map_err(|error| format!("invalid private key: {error}"))?;
@@ -136,7 +136,7 @@ impl Authority {
         Ok(Authority { pem, certificate, issuer: Some(issuer) })
     }
 
-    /// A CA that cannot issue certificates here.
+    /// A CA whose private key this host does not have, so that it cannot issue certificates.
     pub(crate) fn without_key(certificate: &str) -> Result<Authority, InvalidCertificate> {
         let pem = Pem { certificate: certificate.to_owned(), key: String::new() };
         Ok(Authority { certificate: Certificate::from_pem(certificate)?, pem, issuer: None })
@@ -195,8 +195,10 @@ impl Authority {
         }
     }
 
-    /// The certificate of a node is valid from 1970 on, like that of the CA: also for hosts without a clock, and if it was issued while
-    /// the clock was ahead.
+    /// Signs a certificate for `key`, and returns it as PEM.
+    ///
+    /// The certificate of a node is valid from 1970 on, like that of the CA. So it also works on hosts without a clock, and if it was
+    /// issued while the clock was ahead.
     fn sign(
         &self,
         profile: &Profile<'_>,

@@ -74,13 +74,13 @@ pub fn is_exposed(record: &CaRecord) -> bool {
     record.exposed >= Some(newest_generation(record))
 }
 
-/// Includes the CA that a rotation distributes.
+/// The generation of the newest CA, which may be one that a rotation is still distributing.
 pub(crate) fn newest_generation(record: &CaRecord) -> u64 {
     record.generation + u64::from(record.next.is_some())
 }
 
-/// The record with a new certificate for the same CA, if the old one is not valid at `now`. Older versions took its dates from a
-/// clock that may have been wrong. Tokens and issued certificates stay valid.
+/// Repairs a CA whose certificate is not valid at `now`: returns the record with a new certificate for the same key, or `None` if there is
+/// nothing to do. Older versions took the dates from a clock that may have been wrong. Tokens and issued certificates stay valid.
 pub(crate) fn extend(
     record: &CaRecord,
     seal: &SealKey,
@@ -91,7 +91,7 @@ pub(crate) fn extend(
         return Ok(None);
     }
     let extended = Authorities::unseal(record, seal)?.current.extended(now)?;
-    // Other members may lack the newest key of this one.
+    // Encrypt with the same seal key as before, because other members may lack this member's newest one.
     let seal = key_of(&record.current, seal).ok_or(SealError::Undecryptable)?;
     Ok(Some(CaRecord { current: sealed(&extended, &seal)?, ..record.clone() }))
 }

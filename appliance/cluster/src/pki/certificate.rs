@@ -1,4 +1,4 @@
-//! Parses certificates.
+//! Parses X.509 certificates into the fields that the cluster uses.
 //!
 //! Does not verify signatures: rustls verifies the certificates of peers and clients, and all others come from this
 //! node's disk or store.
@@ -36,7 +36,7 @@ pub struct Certificate {
     pub common_name: String,
     /// Whether it belongs to a restricted node.
     pub is_restricted: bool,
-    /// For a client certificate: how it is revoked.
+    /// For a client certificate: the record in the store on which it depends, and through which it is revoked.
     pub anchor: Anchor,
     /// The key identifier of the issuer.
     issuer_key: Option<Vec<u8>>,
@@ -80,6 +80,7 @@ impl Certificate {
             issuer_key: None,
             subject_key: None,
         };
+
         for extension in read.extensions() {
             match extension.parsed_extension() {
                 ParsedExtension::AuthorityKeyIdentifier(issuer) => {
@@ -104,7 +105,7 @@ impl Certificate {
         }
     }
 
-    /// Compares key identifiers only.
+    /// Whether this certificate names the key of `authority` as its issuer. The signature is not checked.
     pub(crate) fn is_issued_by(&self, authority: &Certificate) -> bool {
         self.issuer_key.is_some() && self.issuer_key == authority.subject_key
     }

@@ -25,7 +25,9 @@ pub struct NodeSubject {
 /// What the record of a member decides about its certificates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rights {
+    /// A restricted node may not change policy, and gets no `admin.kubeconfig`.
     pub is_restricted: bool,
+    /// How often the certificate in `admin.kubeconfig` was revoked. Only a certificate with this number is valid.
     pub admin_generation: u32,
 }
 
@@ -66,14 +68,15 @@ impl NodeSubject {
 
     /// `appliance://<cluster>/admin-of/<member>`, for the certificate in `admin.kubeconfig`.
     ///
-    /// It revokes the certificate when the member is removed. It differs from the URI of the member, so that peers do
-    /// not accept the certificate: the kubeconfig is copied to other hosts.
+    /// The URI names the member, so that the removal of the member revokes the certificate. It differs from the member's own URI, so that
+    /// peers do not accept the certificate, because the kubeconfig is copied to other hosts.
     pub(crate) fn admin_uri(&self) -> String {
         let (cluster, member) = self.uri.rsplit_once('/').unwrap_or_default();
         format!("{cluster}/admin-of/{member}")
     }
 }
 
+/// The names and addresses in a node's certificate, without duplicates.
 fn hosts(node_name: &str, addresses: &[Host]) -> Vec<Host> {
     let names = [node_name, COMMON_SERVER_NAME, "localhost", "127.0.0.1", "::1"];
     // Clients cannot connect to a node name that is not a DNS name.
@@ -92,9 +95,9 @@ fn hosts(node_name: &str, addresses: &[Host]) -> Vec<Host> {
 pub struct NodeKeys {
     /// The certificates of all trusted CAs, PEM.
     pub bundle: Vec<String>,
-    /// For peers, and for clients unless `api` is set.
+    /// The node's certificate and private key. The node shows this certificate to peers, and to clients unless `api` is set.
     pub node: Pem,
-    /// During a rotation, the certificate for clients: from the previous CA, for the same private key.
+    /// During a rotation of the CA: the certificate that the node shows to clients. It is from the previous CA, for the same private key.
     pub api: Option<String>,
     /// For `admin.kubeconfig`. A restricted node has none, and a new one may have none until it has received the cluster's records.
     pub admin: Option<Pem>,
@@ -130,8 +133,8 @@ impl NodeKeys {
         self.api.as_deref().unwrap_or(&self.node.certificate)
     }
 
-    /// The trusted CA that issued `certificate`. TLS sends it with the certificate, because a node that joins knows
-    /// only the hash of its key.
+    /// The trusted CA that issued `certificate`. The node sends both in the TLS handshake, because a joining node knows only the hash of
+    /// the CA's key.
     pub(crate) fn issuer_of(&self, certificate: &str) -> Option<&str> {
         let issued = Certificate::from_pem(certificate).ok()?;
         let issuer = self.bundle.iter().find(|authority| {
@@ -140,7 +143,7 @@ impl NodeKeys {
         issuer.map(String::as_str)
     }
 
-    /// `None` if the certificate cannot be read.
+    /// Describes the keys for the member's record. `None` if the node's certificate cannot be read.
     pub fn summary(&self) -> Option<KeySummary> {
         let certificate = Certificate::from_pem(&self.node.certificate).ok()?;
         let issuer = self.issuer_of(&self.node.certificate).and_then(|pem| Certificate::from_pem(pem).ok());

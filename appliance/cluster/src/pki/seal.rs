@@ -55,7 +55,7 @@ impl SealKey {
         keys.filter(|keys| !keys.is_empty()).map(SealKey).ok_or(SealError::NoKey)
     }
 
-    /// These keys, after those of `newer` that are not among them.
+    /// Merges two lists: first the keys that only `newer` has, and then the keys of `self`.
     pub(crate) fn with(&self, newer: &SealKey) -> SealKey {
         SealKey(newer.0.iter().filter(|key| !self.0.contains(key)).chain(&self.0).copied().collect())
     }
@@ -65,7 +65,7 @@ impl SealKey {
         self.0.iter().map(|key| SealKey(vec![*key]))
     }
 
-    /// Without the keys that are older than `last`.
+    /// The keys from the newest one down to `last`, or all keys if `last` is not among them.
     pub(crate) fn until(&self, last: &SealKey) -> SealKey {
         let end = self.each().position(|key| key == *last).map_or(self.0.len(), |position| position + 1);
         SealKey(self.0[..end].to_vec())

@@ -1,7 +1,7 @@
-//! The audit trail of administrative actions.
+//! The audit trail of administrative actions, such as the revocation of a token.
 //!
-//! Each action overwrites the record [`AUDIT`], if possible in its own transaction. So the history of that record is the trail,
-//! with the author of each revision.
+//! Each action overwrites the single record [`AUDIT`], if possible in the transaction of the action itself. The store keeps the history of
+//! that record, with the author of each revision, and this history is the trail.
 
 use appliance_storage::{Author, Compare, Key, Op};
 use serde::{Deserialize, Serialize};
@@ -9,11 +9,12 @@ use serde::{Deserialize, Serialize};
 use crate::records::AUDIT;
 use crate::records::record_store::{self, RecordStore, RecordStoreError, TxnResult};
 
+/// The latest administrative action.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct AuditRecord {
     /// What the author did, for example `revoked token 0123456789`. It contains no secret.
     pub action: String,
-    /// Random, because the store makes no revision for an unchanged value.
+    /// A random value, so that a repeated action is recorded too: the store makes no revision for an unchanged value.
     #[serde(default)]
     id: String,
 }
@@ -41,7 +42,8 @@ impl RecordStore {
         Ok(result)
     }
 
-    /// Records an action that has taken effect, or that must work without a quorum. After a failure, only the log has it.
+    /// Records an action in a transaction of its own, because the action has taken effect already or must work without a quorum. If the
+    /// write fails, the action is only logged.
     pub async fn audit(&self, author: &Author, action: &str) {
         if let Err(error) = self.audited(author, action, Vec::new(), Vec::new()).await {
             tracing::warn!(

@@ -22,7 +22,7 @@ pub struct TokenRecord {
     pub created: OffsetDateTime,
     #[serde(with = "time::serde::rfc3339")]
     pub expires: OffsetDateTime,
-    /// `None`: no limit.
+    /// How many more nodes can join with it. `None` means no limit.
     pub uses_left: Option<u32>,
     /// The names of the last nodes that used it.
     #[serde(default)]
@@ -31,10 +31,10 @@ pub struct TokenRecord {
     pub created_by: String,
     #[serde(default)]
     pub description: String,
-    /// The hosts that join with it are restricted.
+    /// Whether the hosts that join with it are restricted, which means that they enforce the policy but cannot change it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restricted: bool,
-    /// The fingerprint of the CA that it pins. The record is deleted with that CA.
+    /// The fingerprint of the CA that the token tells a joining node to trust. The record is deleted with that CA.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub ca: String,
     /// The only node name that can join with it.
@@ -43,16 +43,16 @@ pub struct TokenRecord {
     /// The labels of the hosts that join with it. If there are any, the hosts are protected.
     #[serde(default, skip_serializing_if = "Labels::is_empty")]
     pub labels: Labels,
-    /// The other options of their protection. With these, the hosts are protected also without labels.
+    /// The other options of `protect` for these hosts. If this is set, the hosts are protected even without labels.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub protect: Option<ProtectSpec>,
-    /// The leader removes its hosts after this many seconds of silence.
+    /// The leader removes a host that has joined with this token after it has been silent for this many seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ephemeral_seconds: Option<u64>,
     /// The member whose socket or `admin.kubeconfig` created it, directly or through other credentials.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<MemberId>,
-    /// Set only in the record of a retired token.
+    /// Whether the token was revoked. The record of such a token is among the `retired_tokens`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub revoked: bool,
     #[serde(flatten)]
@@ -112,7 +112,7 @@ pub struct CaRecord {
     pub previous: Vec<CaKey>,
     /// The current step of a rotation.
     pub phase: CaPhase,
-    /// The newest authority whose key a stolen host may have. The leader replaces it.
+    /// The generation of the newest authority whose key a stolen host may have. The leader replaces that authority.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exposed: Option<u64>,
     #[serde(flatten)]

@@ -49,7 +49,7 @@ pub const ABSENT: &str = "/appliance/v1/absent/";
 /// [`silent_hosts::SilentRecord`], by member id.
 pub const SILENT: &str = "/appliance/v1/silent/";
 
-/// The seconds of the [silence clock](crate::members::silence_clock).
+/// The reading of the [silence clock](crate::members::silence_clock) in seconds. That clock measures how long hosts are disconnected.
 pub const SILENCE_CLOCK: &str = "/appliance/v1/silence-clock";
 
 /// The fingerprint of the only host that may join with a name, by node name; see [`crate::join::replacement`].
@@ -85,7 +85,7 @@ pub const EXPIRED_PROTECTIONS: &str = "/appliance/v1/expired-protections/";
 /// The last attempt to download a list, by its name.
 pub const LIST_DOWNLOADS: &str = "/appliance/v1/list-downloads/";
 
-/// Changes with each write of policy while there are PolicyTests.
+/// While PolicyTests exist, each write of policy changes this record, so that two concurrent writes cannot break a test together.
 pub const TEST_GUARD: &str = "/appliance/v1/test-guard";
 
 /// The prefix of old changes of policy, for the history of the registry.
@@ -97,7 +97,7 @@ pub const UPLOADS: &str = "/appliance/v1/uploads/";
 /// Created by the upgrade that gave the history a limit in bytes. Older revisions do not count for the default limit.
 pub const HISTORY_LIMITED: &str = "/appliance/v1/history-limited";
 
-/// The last revision that this cluster is known to have of an earlier one, by the id of that cluster; see [`origins`].
+/// After a recovery or a restore: up to which revision this cluster has the data of an earlier one, by that cluster's id; see [`origins`].
 pub(crate) const ORIGINS: &str = "/appliance/v1/origins/";
 
 /// The feature level of the cluster; see [`self::feature_level`].
@@ -106,22 +106,22 @@ pub const FEATURE_LEVEL: &str = "/appliance/v1/feature-level";
 /// The version of join requests. A node with another version cannot join.
 pub const JOIN_PROTOCOL: u32 = 1;
 
-/// Members that speak an older protocol with their peers have no feature levels.
+/// The first version of the protocol between members that has feature levels.
 pub(crate) const PROTOCOL_WITH_LEVELS: u32 = 2;
 
-/// Members that speak an older protocol know neither replicas nor the reports of nodes.
+/// The first protocol version that has replicas and the reports of nodes.
 pub(crate) const PROTOCOL_WITH_REPLICAS: u32 = 3;
 
-/// Members that speak an older protocol cannot apply a [`Write`](appliance_storage::Command::Write).
+/// The first protocol version whose members can apply a [`Write`](appliance_storage::Command::Write).
 pub(crate) const PROTOCOL_WITH_LARGE_VALUES: u32 = 4;
 
-/// Members that speak an older protocol accept every write of a restricted host.
+/// The first protocol version whose members limit the writes of a restricted host. Older members accept all of them.
 pub(crate) const PROTOCOL_WITH_RESTRICTIONS: u32 = 5;
 
-/// Members that speak an older protocol cannot decode an [`Activate`](appliance_storage::Command::Activate).
+/// The first protocol version whose members can decode an [`Activate`](appliance_storage::Command::Activate).
 pub(crate) const PROTOCOL_WITH_UPLOADS: u32 = 6;
 
-/// Fields of newer versions.
+/// The fields of a record that this version does not know. They are written back unchanged.
 pub type Other = BTreeMap<String, serde_json::Value>;
 
 /// Why a value cannot be decoded.
@@ -178,7 +178,7 @@ pub fn id_of(key: &Key) -> Option<&str> {
     key.as_str().and_then(|key| key.rsplit('/').next())
 }
 
-/// Records have times without fractions of a second.
+/// Drops the fraction of a second, which the times in records do not have.
 pub fn whole_seconds(time: OffsetDateTime) -> OffsetDateTime {
     time.replace_nanosecond(0).unwrap_or(time)
 }

@@ -187,7 +187,8 @@ impl RecordStore {
         }
     }
 
-    /// The tombstone of the member that had each name last, from the state of this member.
+    /// By node name, the record of the last removal of a member with that name, from the state of this member. A member that another one
+    /// has replaced, on the same host or under the same name, does not count.
     pub fn last_removed_local(&self) -> Result<BTreeMap<String, Versioned<RemovedRecord>>, RecordStoreError> {
         let mut removed = self.list_local::<RemovedRecord>(records::REMOVED)?;
         removed.retain(|tombstone| tombstone.value.successor.is_none() && tombstone.value.namesake.is_none());
@@ -243,7 +244,7 @@ impl RecordWatch {
     }
 }
 
-/// Reads one record before Raft runs.
+/// Reads one record from the state of this member. It needs no `RecordStore`, so it works before Raft runs.
 pub fn get_local<T: DeserializeOwned>(
     reader: &Reader,
     key: &Key,

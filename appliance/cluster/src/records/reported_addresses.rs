@@ -26,7 +26,7 @@ pub fn node_of(key: &Key) -> Option<&str> {
     key.as_str()?.strip_prefix(ADDRESSES)
 }
 
-/// The addresses in a record. None if this version cannot read it.
+/// The addresses in a record. The result is empty if this version cannot read the record.
 pub fn decode(key: &Key, value: &[u8]) -> InterfaceAddresses {
     match records::decode::<AddressRecord>(value) {
         Ok(record) => record.interfaces,

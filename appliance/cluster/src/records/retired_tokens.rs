@@ -1,7 +1,7 @@
-//! Join tokens that have expired or were revoked.
+//! Keeps the records of *retired* join tokens, which are those that have expired or were revoked.
 //!
-//! A disk image can be much older than its token. The cluster keeps the records of such tokens, so that it can tell one of its own
-//! devices from a stranger, and report it. They have a prefix of their own, which no command lists and no older version reads.
+//! A device can boot from a disk image long after the token in the image has expired. With the record, the cluster can tell such a device
+//! from a stranger, and report it. The records have a key prefix of their own, which no command lists and no older version reads.
 
 use std::cmp::Reverse;
 
@@ -10,7 +10,7 @@ use appliance_storage::{Key, Op};
 use crate::records::record_store::{self, RecordStore, RecordStoreError, Versioned};
 use crate::records::{RETIRED_TOKENS, TOKENS, TokenRecord, token_key};
 
-/// Upper limit for the retired tokens. Those with the shortest lifetime are deleted first, because images do not have them.
+/// Upper limit for the retired tokens. Those with the shortest lifetime are deleted first, because disk images have long-lived tokens.
 const RETIRED_MAX: usize = 256;
 
 /// The writes that retire an expired token.
@@ -40,7 +40,8 @@ pub(crate) fn unrevoked(records: &RecordStore) -> Result<Vec<Versioned<TokenReco
     Ok(tokens)
 }
 
-/// The deletions of the retired tokens that name another CA. Their holders can then no longer raise an alarm.
+/// The deletions of the retired tokens for any CA but the one with the fingerprint `current`. A host with such a token then raises no
+/// alarm.
 pub(crate) fn of_other_authorities(
     records: &RecordStore,
     current: &str,

@@ -1,7 +1,7 @@
-//! The records of the members that have no connection to the cluster. The leader writes them.
+//! The records of *silent* hosts, which are members without a connection to the cluster. The leader writes these records.
 //!
-//! Only the leader has the reports of the nodes, and only in memory. With these records, a later leader knows what such a host
-//! enforces, and every member knows without a request that the host is down.
+//! The nodes report what they enforce only to the leader, which keeps the reports in memory. With these records, a later leader knows what
+//! a silent host enforces, and every member knows without a request that the host is down.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,8 @@
-//! `snapshot restore --keep-members`: the hosts in a snapshot join the restored cluster by themselves.
+//! Checks the arguments of `snapshot restore --keep-members`, with which the hosts in a snapshot join the restored cluster by themselves.
 //!
-//! They prove who they are with their certificates, so the restored cluster needs the CA of the snapshot, and therefore its seal key.
-//! The snapshot may be older than a theft, so the operator can leave hosts out. These count as removed.
+//! The hosts authenticate with their old certificates. So the restored cluster needs the snapshot's certificate authority (CA), and the
+//! *seal key* that decrypts the CA's private key. A host may have been stolen since the snapshot, so the operator can leave hosts out.
+//! Those hosts count as removed.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -18,7 +19,7 @@ use crate::records::{self, ABSENT, CaRecord, MEMBERS, MemberRecord};
 use crate::recovery::snapshot_ca::SnapshotCa;
 use crate::recovery::{OperatorError, snapshot_file};
 
-/// What the operator has asked for.
+/// The operator's arguments, before they are checked.
 pub struct KeepMembers {
     /// A copy of the file `pki/seal.key` of the old cluster.
     pub seal_key: PathBuf,
@@ -26,7 +27,7 @@ pub struct KeepMembers {
     pub leave_out: BTreeSet<String>,
 }
 
-/// A request that fits its snapshot.
+/// The arguments after `KeepMembers::check` has compared them with the snapshot.
 pub struct KeptMembers {
     /// The id of the cluster in the snapshot.
     pub(crate) cluster: String,
@@ -69,6 +70,7 @@ impl KeepMembers {
         })
     }
 
+    /// Reads the seal key, and checks that it decrypts the snapshot's CA, and that no rotation has replaced that CA.
     fn read_key(&self, ca: &CaRecord, data_dir: &Path) -> Result<SealKey, OperatorError> {
         let shown = self.seal_key.display();
         let what = "--keep-members needs a copy of the file pki/seal.key from the data directory of a server";
@@ -92,7 +94,7 @@ impl KeepMembers {
         Ok(seal)
     }
 
-    /// A typing error must not admit the host that the operator has meant.
+    /// Refuses an unknown name in `--leave-out`. Otherwise a typing error would admit the host that the operator wanted to leave out.
     fn check_names(&self, hosts: &[MemberRecord]) -> Result<(), OperatorError> {
         let names = BTreeSet::from_iter(hosts.iter().map(|host| host.name.clone()));
         let Some(unknown) = self.leave_out.difference(&names).next() else { return Ok(()) };

@@ -1,4 +1,5 @@
-//! Writes `identity.json` and the keys again if they are deleted under a running node. Without them, its next start would fail.
+//! A background task that writes `identity.json` and the key files again if they are deleted while the node runs. The node still has them
+//! in memory, but its next start would fail without the files.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ const ALARM: &str = "lost identity";
 
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// Runs until it is aborted.
+/// Checks the files every `INTERVAL`, until the task is aborted.
 pub async fn run(cluster: ClusterHandle, identity: NodeIdentity) {
     loop {
         tokio::time::sleep(INTERVAL).await;
@@ -35,6 +36,7 @@ pub fn repair(cluster: &ClusterHandle, identity: &NodeIdentity) {
 }
 
 fn write_missing(cluster: &ClusterHandle, identity: &NodeIdentity) -> Result<(), OperatorError> {
+    // The loss of the whole data directory has its own alarm, in `lost_data`.
     if lost_data::is_lost(cluster)? {
         return Ok(());
     }

@@ -23,7 +23,7 @@ const DATA: [&str; 3] = [layout::STORE, layout::WAL, layout::INCOMING];
 /// Pause before all members are asked again.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
-/// The answer to a request for a node that is not a member any more.
+/// The error for a reseed of a node that the cluster has removed.
 pub const REMOVED: &str = "the cluster has removed this node, so no member sends it data; to use the host \
                                   again, run \"appliance ctl join\"";
 
@@ -74,6 +74,7 @@ pub async fn reseed(
             result => break result?,
         }
     };
+
     set_aside(node.data_dir)?;
     node_identity::save(node.data_dir, &identity)?;
     client::remove_unfinished(node.data_dir);
@@ -90,6 +91,7 @@ fn set_aside(data_dir: &Path) -> Result<(), FileError> {
     for earlier in files::with_prefix(data_dir, layout::SET_ASIDE_PREFIX)? {
         files::remove_directory(&earlier)?;
     }
+
     let aside = data_dir.join(format!("{}{}", layout::SET_ASIDE_PREFIX, author::now_ms()));
     files::create_directory(&aside)?;
     for name in data {
@@ -99,7 +101,7 @@ fn set_aside(data_dir: &Path) -> Result<(), FileError> {
     Ok(())
 }
 
-/// Writes the request to replace the data of a node that does not start.
+/// Requests a reseed in the data directory of a stopped node, for example one that fails at every start. Returns the text for the operator.
 pub fn request_while_stopped(path: &Path) -> Result<String, OperatorError> {
     let shown = path.display();
     let no_node = || {
@@ -118,10 +120,13 @@ pub fn request_while_stopped(path: &Path) -> Result<String, OperatorError> {
         ),
         error => error.to_string(),
     })?;
+
     let identity = node_identity::load(data_dir.path())?.ok_or_else(no_node)?;
     if identity.removed {
         return Err(REMOVED.into());
     }
+
+    // To join again, the node needs its certificate and the address of another member.
     let name = &identity.node_name;
     let has_keys = KeyFiles::try_load(data_dir.path()).is_some();
     let has_peers = !peers_file::load_others(data_dir.path(), &identity).is_empty();
@@ -135,6 +140,7 @@ pub fn request_while_stopped(path: &Path) -> Result<String, OperatorError> {
         )
         .into());
     }
+
     request(data_dir.path(), "requested while the node was stopped")?;
     Ok(format!(
         "{name} copies the data from the other members at its next start (systemctl start appliance), and then \

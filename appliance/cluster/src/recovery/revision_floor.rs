@@ -1,9 +1,8 @@
-//! The revision above which a new cluster must start.
+//! Calculates the *revision floor*: the revision above which a cluster starts when it is created from the data of an earlier one.
 //!
-//! Clients must never see a revision again with other data. The revision of the snapshot is not enough, because an
-//! older file may be restored after a newer one. So the new cluster starts above the highest revision in the data
-//! directory. Other hosts may have restored the same file, so it also starts above all revisions that a cluster can
-//! have written by now.
+//! A client must never see the same revision twice with different data. The revision of the snapshot is not enough as a floor, because an
+//! older file may be restored after a newer one. So the floor is at least the highest revision in the data directory. Other hosts may have
+//! restored the same file, so the floor is also at least the highest revision that any cluster can have reached by this time.
 
 use std::path::{Path, PathBuf};
 
@@ -15,16 +14,16 @@ use crate::data_dir::files;
 use crate::data_dir::layout;
 use crate::recovery::periodic_snapshots;
 
-/// No cluster writes more revisions per second for long.
+/// An upper bound for the long-term write rate of any cluster.
 const REVISIONS_PER_SECOND: u64 = 10_000;
 
-/// Before the first cluster existed.
+/// A time before the first cluster existed.
 const EPOCH: OffsetDateTime = datetime!(2020-01-01 00:00 UTC);
 
 /// The highest number that every JSON parser reads exactly. A file with a higher revision is damaged.
 const REVISION_MAX: u64 = 1 << 53;
 
-/// The caller holds the lock of the directory. Files that cannot be read are ignored.
+/// The floor for this data directory, whose lock the caller must hold. Files that cannot be read are ignored.
 pub(crate) fn find(data_dir: &Path, now: OffsetDateTime) -> Revision {
     in_directory(data_dir).max(by_time(now))
 }
@@ -38,6 +37,7 @@ fn in_directory(data_dir: &Path) -> Revision {
     revisions.filter(|revision| revision.0 <= REVISION_MAX).max().unwrap_or(Revision::ZERO)
 }
 
+/// The revision of a cluster that has written at the highest rate since `EPOCH`.
 fn by_time(now: OffsetDateTime) -> Revision {
     let seconds = u64::try_from((now - EPOCH).whole_seconds()).unwrap_or(0);
     Revision(seconds.saturating_mul(REVISIONS_PER_SECOND).min(REVISION_MAX))
@@ -56,7 +56,7 @@ fn snapshot_revisions(store: &Path) -> Vec<Revision> {
     snapshots.iter().filter_map(|file| inspect_head(file).ok()).map(|info| info.revision).collect()
 }
 
-/// Opens the store, which repairs it if it is damaged.
+/// The revision of the store in use. This opens the store, and thereby repairs it if it is damaged.
 fn store_revision(data_dir: &Path) -> Option<Revision> {
     let path = data_dir.join(layout::STORE);
     if !path.is_dir() {

@@ -1,4 +1,5 @@
-//! `appliance ctl snapshot status`: what an operator needs to know to choose a snapshot file.
+//! Summarises a snapshot file for `appliance ctl snapshot status`, so that an operator can choose the file to restore. The summary has the
+//! file's date, its hosts and its number of rules.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -64,7 +65,8 @@ fn described_key(key: &Key) -> Option<ResourceKey> {
     ResourceKey::parse(key.as_str()?).filter(|key| KINDS.contains(&key.kind))
 }
 
-/// Counts rules as the user has written them. The policy of one `allow` may need several rules, and `protect` adds policies.
+/// Counts rules as the user has written them. The policy of one command, such as `allow`, counts as one rule even if it needs several. The
+/// shared policies that `protect` adds do not count.
 fn count_rules(policy: &AnyResource) -> usize {
     if is_shared(policy) {
         0

@@ -1,4 +1,4 @@
-//! Replaces the content of a data directory. After a crash it has either the old or the new content, never a mixture.
+//! Replaces the content of a data directory for a restore or a recovery. A crash leaves either the old or the new content, never a mixture.
 //!
 //! ```text
 //! restoring/            the new content while it is built: store, wal, identity.json, and perhaps pki
@@ -79,6 +79,7 @@ impl Staging {
             }
         }
         files::sync(&self.path)?;
+
         let ready = Ready { quarantine: unused_name(&self.data_dir, now), new_keys };
         files::write_json(&self.path.join(READY), &ready)?;
         finish(&self.data_dir)
@@ -92,10 +93,12 @@ pub(crate) fn finish(data_dir: &Path) -> Result<Option<PathBuf>, StagingError> {
         files::remove_directory(&staging)?;
         return Ok(None);
     };
+
     let quarantine = data_dir.join(&ready.quarantine);
     for name in OLD.iter().chain(OLD_KEYS.iter().filter(|_| ready.new_keys)) {
         move_to_quarantine(data_dir, &quarantine, name)?;
     }
+
     for name in NEW {
         let new = staging.join(name);
         // After a crash some of the new content is in place already, and must stay there.
@@ -117,6 +120,7 @@ fn move_to_quarantine(data_dir: &Path, quarantine: &Path, name: &str) -> Result<
     Ok(())
 }
 
+/// A name for the quarantine directory: the prefix and the time, with a number if that name exists.
 fn unused_name(data_dir: &Path, now: OffsetDateTime) -> String {
     let base = format!("{}{}", layout::QUARANTINE_PREFIX, layout::format_time(now));
     let mut names = std::iter::once(base.clone()).chain((2..NAMES_MAX).map(|n| format!("{base}-{n}")));

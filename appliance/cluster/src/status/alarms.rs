@@ -1,4 +1,7 @@
-//! Problems that an operator should look at now. They are in the log, in the node's report, and so in `/cluster/status` on every node.
+//! The *alarms* of this node: current problems that need an operator, such as a lost data directory.
+//!
+//! A task raises and clears its alarms under a fixed name. They appear in the log and in the node's report to the leader, and through that
+//! report in `/cluster/status` on every node.
 
 use std::collections::BTreeMap;
 

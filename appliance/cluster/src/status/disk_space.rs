@@ -1,17 +1,18 @@
-//! Whether the file system of the data directory has enough room for the node.
+//! Measures whether the file system of the data directory has enough room for the node, for the warning about a nearly full disk.
 
 use std::path::Path;
 
 use appliance_storage::Reader;
 
-/// What the Raft log can grow by before it is compacted, and a reserve.
+/// The room for the Raft log: its growth between two compactions, plus a reserve.
 const LOG_BYTES: u64 = 192 * 1024 * 1024;
 
-/// The free space, and what the node needs of it.
+/// The free space and the space that the node needs, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskSpace {
     pub free: u64,
-    /// For the log, a snapshot for the operator, and an export of the store. Each is written before an old one is deleted.
+    /// The room for the log and for two copies of the store: a snapshot for the operator, and an export. Each copy is written before the
+    /// old one is deleted.
     pub needed: u64,
 }
 
@@ -25,7 +26,8 @@ impl DiskSpace {
         })
     }
 
-    /// A warning ends only with a quarter more than is needed, because each change of it is a write.
+    /// Whether to warn of a full disk. `was_low` is the previous result. A warning ends only when 25% more than `needed` is free, because
+    /// each change of the result causes a write to the store.
     pub(crate) fn is_low(self, was_low: bool) -> bool {
         self.free < self.needed + if was_low { self.needed / 4 } else { 0 }
     }

@@ -1,4 +1,8 @@
-//! What the operator sees of the cluster: the [`node_reports`] on the leader, the [`alarms`] of this node, and the [`cluster_status`].
+//! What the operator sees of the cluster's health.
+//!
+//! Each node has [`alarms`] about its own problems, and sends a report to the leader ([`node_reports`]). [`cluster_status`] builds the
+//! status of the whole cluster. The other files supply single findings: a nearly full disk (`disk_space`), changes that the cluster has
+//! lost (`lost_changes`), and who can administer the cluster (`trust_notes`).
 
 pub mod alarms;
 pub mod cluster_status;

@@ -1,4 +1,4 @@
-//! Why a read or a write failed, as a Kubernetes `Status`.
+//! `ApiError`, the error of every read and write in the registry. It wraps the Kubernetes `Status` that the client receives.
 //!
 //! 503 means that nothing was done, and clients retry such a request automatically. A write that may still take effect
 //! gets 504, never 503.
@@ -106,7 +106,7 @@ impl From<Compacted> for ApiError {
     }
 }
 
-/// Nothing was done. After an election, or at another member, the request may succeed.
+/// The status 503: nothing was done. After an election, or at another member, the request may succeed.
 pub fn unavailable(why: impl std::fmt::Display) -> Status {
     Status::unavailable(why.to_string(), RETRY_SECONDS)
 }

@@ -1,4 +1,5 @@
-//! The reason for a write in the annotation `kubernetes.io/change-cause`, because `kubectl` cannot send a header.
+//! Takes the reason for a write, which the history shows, from the annotation `kubernetes.io/change-cause` of the written objects.
+//! Other clients send the reason in an HTTP header, which `kubectl` cannot do.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +9,8 @@ use serde_json::Value;
 
 const ANNOTATION: &str = "kubernetes.io/change-cause";
 
-/// The causes that a write sets, each once. A cause that the stored object has already belongs to an earlier write.
+/// The distinct causes in the objects of a write, as one text. A cause is skipped if the stored object has it already, because it then
+/// belongs to an earlier write.
 pub(crate) fn of_write(reader: &Reader, ops: &[Op]) -> String {
     let cause = |op: &Op| {
         let Op::Put { key, value } = op else { return None };

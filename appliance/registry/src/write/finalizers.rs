@@ -12,7 +12,7 @@ pub(crate) enum DeletionStep {
     Delete,
     /// The object gets a `deletionTimestamp`. This is its new value.
     Mark(Vec<u8>),
-    /// The object has one already.
+    /// The object has a `deletionTimestamp` already, and waits for its finalizers.
     Wait,
 }
 

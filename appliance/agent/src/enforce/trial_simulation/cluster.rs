@@ -1,4 +1,5 @@
-//! The other members as one host sees them: the committed log, the link to them, and the part of the log that the host has applied.
+//! The cluster of the trial simulation, as one host sees it: the committed log, the link to the leader, and the part of the log that the
+//! host has applied.
 //!
 //! Trial number N moves an endpoint to the interface `ethN`, so the kernel shows which trial it enforces.
 
@@ -12,7 +13,9 @@ use tokio::time::Instant;
 
 use crate::enforce::trial_events::LocalStore;
 
+/// The node name of the simulated host.
 pub(super) const NODE: &str = "here";
+/// Upper limit for the trials of one schedule.
 pub(super) const TRIALS_MAX: usize = 4;
 
 /// The connection between the host and a leader.
@@ -28,13 +31,13 @@ pub(super) enum Link {
     NoQuorum,
 }
 
-/// What an operator asks for.
+/// An operator's request to begin a trial.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Request {
     /// An ended trial with this name is deleted first.
     pub(super) name: &'static str,
     pub(super) duration: Duration,
-    /// The wall clock of the member that accepts the request.
+    /// The year on the wall clock of the member that accepts the request. That clock can be wrong.
     pub(super) year: u16,
 }
 
@@ -53,12 +56,12 @@ pub(super) struct Cluster {
     pub(super) link: Link,
     /// The number of revisions in the store of the host.
     pub(super) applied: usize,
-    /// The host has received these revisions in a snapshot, so it has no events for them.
+    /// The number of revisions that the host has received in a snapshot. It has no events for them.
     pub(super) compacted: usize,
 }
 
 impl Cluster {
-    /// Begins a trial. An open one expires first.
+    /// Begins a trial. If another trial is still open, that one expires first.
     pub(super) fn begin(&mut self, request: Request) {
         if self.link == Link::NoQuorum || self.trials.len() == TRIALS_MAX {
             return;
@@ -105,6 +108,7 @@ impl Cluster {
         ["other", "tried"].into_iter().filter_map(record).collect()
     }
 
+    /// Writes the newest trial with its current phase. A confirmation also stores the endpoint of the trial.
     fn commit_trial(&mut self) {
         let number = self.trials.len() - 1;
         let Trial { request: Request { name, duration, year }, phase, .. } = self.trials[number];
@@ -120,6 +124,7 @@ impl Cluster {
         self.commit(writes);
     }
 
+    /// Adds one revision to the log. The value `None` deletes its key.
     fn commit(&mut self, writes: Vec<(Key, Option<String>)>) {
         let revision = Revision(self.log.len() as u64 + 1);
         let event = |(key, value): (Key, Option<String>)| {
@@ -137,6 +142,7 @@ impl Cluster {
         self.log.push(events);
     }
 
+    /// The record with this key as it was at `revision`.
     fn record(&self, key: &Key, revision: usize) -> Option<Record> {
         self.log[..revision].iter().flatten().rfind(|event| event.key == *key)?.after.clone()
     }

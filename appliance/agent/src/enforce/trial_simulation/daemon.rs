@@ -1,4 +1,5 @@
-//! The process on the simulated host: the real control loop, and the steps of the syncer for the simulated store.
+//! The node's process in the trial simulation. It runs the real control loop of the dataplane, and a stand-in for the *syncer*, which is
+//! the task that passes the changes of the store to that loop.
 
 use std::time::Duration;
 
@@ -12,11 +13,11 @@ use super::host::Host;
 use crate::enforce::translator::Translator;
 use crate::enforce::trial_events::{LocalStore, TrialEvents};
 
-/// Shorter than that of the syncer, so that many schedules have a start without a leader.
+/// How long a start waits for a leader. The real syncer waits longer, but many schedules should have a start without a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_millis(500);
 const INPUTS_MAX: usize = 16;
 
-/// Runs until it is dropped.
+/// Runs the daemon. Dropping the future simulates a kill.
 pub(super) async fn run(host: Host, store: watch::Receiver<Cluster>) {
     let (sender, inputs) = mpsc::channel(INPUTS_MAX);
     let names = (0..TRIALS_MAX).map(|number| format!("eth{number}")).chain(["other".to_owned()]);
@@ -26,11 +27,13 @@ pub(super) async fn run(host: Host, store: watch::Receiver<Cluster>) {
     tokio::join!(sync(store, sender), control_loop);
 }
 
+/// Sends the content of the store to the control loop, and then each change. After a snapshot, it sends the whole content again.
 async fn sync(mut store: watch::Receiver<Cluster>, inputs: mpsc::Sender<Input>) {
     let (mut translator, mut events) = (Translator::default(), TrialEvents::new(store.clone()));
     if tokio::time::timeout(LEADER_TIMEOUT, store.clone().wait_until_current()).await.is_err() {
         events.on_start_without_leader();
     }
+
     let send = async |input| inputs.send(input).await.expect("the control loop runs");
     loop {
         let mut seen = store.borrow().applied;

@@ -1,4 +1,7 @@
-//! The simulated host: a kernel whose timed set expires, and faults in the middle of a change.
+//! The host of the trial simulation: an nftables table in memory, whose transactions can fail or hang.
+//!
+//! The timer of a trial is a *timed set*, an nftables set whose elements expire. Packets meet the rules of the trial only while that set
+//! has elements.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -32,7 +35,7 @@ pub(super) struct Kernel {
     expires: Instant,
     /// Announcements of changes by other processes.
     pub(super) events: Vec<Event>,
-    /// The faults of the next transactions, the last one first.
+    /// A stack with one entry for each of the next transactions. `None` lets a transaction succeed.
     pub(super) faults: Vec<Option<Fault>>,
     /// The fault of the next transaction that sets the timer.
     pub(super) timer_fault: Option<Fault>,
@@ -63,6 +66,7 @@ impl Host {
 }
 
 impl Kernel {
+    /// Applies a transaction, and tells the checker which trials the table enforces afterwards.
     pub(super) fn commit(&mut self, transaction: &[Operation]) -> Result<(), NftError> {
         if !self.table.table && transaction.first() != Some(&Operation::AddTable) {
             return Err(NftError::Stale("no table".to_owned()));
@@ -74,6 +78,7 @@ impl Kernel {
             self.expires = Instant::now() + *timeout;
         }
         self.table.replay(transaction);
+
         let tried = self.trial_in("trial/endpoints/input").filter(|_| self.is_switched());
         let stored = self.trial_in("endpoints/input");
         self.checker.on_commit(stored, tried, self.expires);
@@ -108,6 +113,7 @@ impl Nft for Host {
             Some(Fault::HangsBefore(time)) => self.hang(time).await,
             _ => {}
         }
+
         self.kernel().commit(transaction)?;
         match fault {
             Some(Fault::Interrupted) => return Err(NftError::Interrupted("nft was killed".to_owned())),

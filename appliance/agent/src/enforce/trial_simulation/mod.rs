@@ -1,4 +1,5 @@
-//! A seeded simulation: no host enforces an unconfirmed trial for longer than its duration plus 5 seconds.
+//! A seeded simulation which checks that no host enforces an unconfirmed trial for longer than its duration plus 5 seconds. A *trial* is a
+//! change of policy that reverts unless an operator confirms it.
 //!
 //! A host learns about other members only from the log, so each [`schedule`] observes one host. Its [`daemon`] runs the real
 //! translator, trial events and control loop on tokio's paused clock. The [`cluster`] and the kernel of the [`host`] are simulated,
@@ -15,7 +16,7 @@ mod schedule;
 
 use std::panic::catch_unwind;
 
-/// `make test-all` runs 10,000.
+/// The default number of schedules. `make test-all` runs 10,000.
 const SCHEDULES: u64 = 500;
 
 #[test]

@@ -1,4 +1,5 @@
-//! Random schedules of requests and faults, and the loop that plays them.
+//! The schedules of the trial simulation. A *schedule* is a random sequence of operator requests and faults, with a pause after each.
+//! `random` builds a schedule from a seed, and `run` plays it against one simulated host.
 
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ pub(super) type Step = (Action, Duration);
 pub(super) enum Action {
     Begin(Request),
     End(TrialPhase),
+    /// Changes an endpoint that is part of no trial.
     WriteOther,
     Link(Link),
     /// The link returns, and the host receives a snapshot.
@@ -37,12 +39,15 @@ pub(super) enum Action {
     Suspend(Duration),
     /// A fault after this number of transactions.
     Fault(usize, Fault),
+    /// A fault in the next transaction that sets the timer of a trial.
     TimerFault(Fault),
-    /// Changes by another process.
+    /// Another process deletes the nftables table.
     DeleteTable,
+    /// Another process adds a chain to the table.
     AddChain,
 }
 
+/// The schedule of a seed: a random action, the beginning of a trial, and `LATER_STEPS` further actions.
 pub(super) fn random(seed: u64) -> Vec<Step> {
     let rng = &mut Rng::new(seed);
     let mut actions = vec![action(rng), begin(rng)];
@@ -63,6 +68,7 @@ fn begin(rng: &mut Rng) -> Action {
     })
 }
 
+/// A random action. The width of each range below is the weight of its actions.
 fn action(rng: &mut Rng) -> Action {
     let time = Duration::from_millis(1_000 + rng.below(11_000));
     let faults = [Fault::Fails, Fault::Interrupted, Fault::HangsBefore(time), Fault::HangsAfter(time)];
@@ -86,6 +92,7 @@ pub(super) async fn run(steps: &[Step]) -> usize {
     let host = Host::new(Checker::new(store.clone()));
     let start = || Some(Box::pin(daemon::run(host.clone(), store.clone())));
     let (mut daemon, mut hangs) = (start(), false);
+
     for &(action, time) in steps {
         match action {
             Action::Kill => daemon = None,
@@ -96,6 +103,8 @@ pub(super) async fn run(steps: &[Step]) -> usize {
         }
         change_host(&host, action);
         cluster.send_modify(|cluster| change_cluster(cluster, action));
+
+        // Let the time until the next step pass.
         if let Some(daemon) = daemon.as_mut().filter(|_| !hangs) {
             cluster.send_modify(Cluster::deliver);
             timeout(time, daemon).await.expect_err("the daemon does not end");
@@ -129,6 +138,8 @@ fn change_host(host: &Host, action: Action) {
         Action::Restart => return kernel.checker.on_fault(),
         _ => return,
     };
+
+    // The daemon learns of the foreign change through an event.
     if kernel.commit(&[operation]).is_ok() {
         kernel.events.push(Event::Overrun);
         kernel.checker.on_fault();
