@@ -1,4 +1,5 @@
-//! AS numbers of BGP, as a number or as two numbers with a dot between them.
+//! The number of an autonomous system (AS), for the BGP fields of Calico's kinds. A manifest has it as a plain number, or in the dotted
+//! notation, in which `"1.10"` means 1 * 65536 + 10.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use serde_json::Value;

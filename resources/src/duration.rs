@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Seconds of each unit. `ms` is before `m`, because the first match counts.
+/// Each unit with its length in seconds. `ms` comes before `m`, because the first match counts.
 const UNITS: [(&str, f64); 4] = [("ms", 0.001), ("s", 1.0), ("m", 60.0), ("h", 3_600.0)];
 
 /// Parses `90s`, `1m30.5s`, `500ms` or `0`.
@@ -10,6 +10,7 @@ pub fn parse_duration(text: &str) -> Option<Duration> {
     if text == "0" {
         return Some(Duration::ZERO);
     }
+
     let (mut rest, mut total) = (text, None);
     while !rest.is_empty() {
         let (number, after) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit() && c != '.')?);

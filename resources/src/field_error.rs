@@ -78,7 +78,7 @@ impl FieldError {
         format!("{}{value}{reason}", self.title())
     }
 
-    /// The two parts of that text, for the wording of calicoctl. A shortened value belongs to the reason.
+    /// The value and the reason as separate texts, for the wording of calicoctl. A value that must be shortened is put into the reason.
     pub(crate) fn value_and_reason(&self) -> (Option<String>, String) {
         match self.shown_value() {
             Some(value) if value.to_string().len() > SHOWN_VALUE_MAX => {
@@ -172,7 +172,10 @@ impl FieldErrors {
             ERRORS_MAX => ValueError::new(error.cause, "there are more errors, which are not shown"),
             _ => error,
         };
+
         let value = value.filter(|_| self.0.len() < ERRORS_MAX);
+
+        // The cause may be a character that only looks like ASCII, such as a typographic quote.
         let advice =
             value.as_ref().and_then(Value::as_str).filter(|_| !error.reason.is_empty()).and_then(lookalike);
         let reason = advice.map(|advice| format!("{}; {advice}", error.reason)).unwrap_or(error.reason);

@@ -31,10 +31,10 @@ pub fn restore_on(kind: Kind, object: &mut Value) {
     }
 }
 
-/// The same for a merge patch.
+/// Renames `spec.true` to `spec.on` in a merge patch.
 pub fn restore_on_in_patch(kind: Kind, patch: &mut Value) {
-    // If a user only adds the quotes, `kubectl apply` deletes `true`, and omits the unchanged `on`. Deleting `on` would open the
-    // rule at all interfaces.
+    // If a user only adds quotes around `on`, `kubectl apply` sends `true: null` and omits the unchanged `on`. Renaming that null would
+    // delete `on`, and so open the rule at all interfaces.
     let only_adds_quotes = patch["spec"].get(ON_AS_BOOLEAN) == Some(&Value::Null)
         && last_applied(kind, patch).is_some_and(|manifest| !manifest["spec"][ON].is_null());
 

@@ -1,4 +1,5 @@
-//! The owners of the fields of an object. [`crate::server_side_apply`] calculates them.
+//! An entry of `metadata.managedFields`, in which Kubernetes records which program owns which fields of an object.
+//! [`crate::server_side_apply`] calculates the entries.
 
 use crate::schema::field_path::FieldTree;
 use crate::schema::object;

@@ -1,12 +1,13 @@
-//! Floats as JSON numbers. A whole number has no decimal point, as in Kubernetes.
+//! Writes floats, such as the `order` of a policy, as JSON numbers. As in Kubernetes, a whole number has no decimal point: `10`, not
+//! `10.0`.
 
 use serde::{Serialize as _, Serializer};
 use serde_json::Value;
 
-/// From here on, a float cannot represent all integers.
+/// 2^53. Above this number, an `f64` cannot represent every integer.
 const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
 
-/// Writes the number of a field.
+/// Serializes an optional float, for `#[serde(serialize_with)]`.
 pub(crate) fn serialize<S: Serializer>(number: &Option<f64>, serializer: S) -> Result<S::Ok, S::Error> {
     number.map(to_value).serialize(serializer)
 }

@@ -1,4 +1,4 @@
-//! The metadata of objects.
+//! `ObjectMeta`, the `metadata` that every object has, with the fields of Kubernetes.
 //!
 //! The API sets `uid`, `resourceVersion`, `generation` and `creationTimestamp` before a write.
 

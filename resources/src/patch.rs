@@ -57,6 +57,8 @@ pub fn json(document: &mut Value, patch: &Value) -> Result<(), PatchError> {
     }
     let patch: Patch =
         serde_json::from_value(patch.clone()).map_err(|error| PatchError::Malformed(error.to_string()))?;
+
+    // Work on a copy, so that an error leaves the document unchanged.
     let mut changed = document.clone();
     let mut moved = 0;
     for (index, operation) in patch.0.iter().enumerate() {
@@ -96,7 +98,7 @@ fn depth_after(document: &Value, operation: &PatchOperation) -> usize {
     operation.path().as_str().matches('/').count() + inside
 }
 
-/// The number of levels of a value. The depth of a value is limited before, so the recursion is too.
+/// The number of levels of a value. The recursion is bounded, because the depth of every value has been limited before.
 fn depth(value: &Value) -> usize {
     match value {
         Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),

@@ -21,7 +21,7 @@ const NETS_MAX: usize = 3;
 /// The length of the hash at the end of the name of a command's policy.
 const HASH_DIGITS: usize = 10;
 
-/// All addresses in the released texts.
+/// The word for all addresses. It is part of the output of earlier releases.
 pub const ANYWHERE: &str = "anywhere";
 
 /// The parts of a rule as text. A table puts them into columns, and `Display` into one line. `None` stands for no condition.
@@ -80,6 +80,7 @@ impl RuleText {
         if http.is_some() {
             service += " with HTTP conditions";
         }
+
         let source_ports = match source.not_ports {
             Some(excluded) => Some(format!("{} except {excluded}", source.ports.as_deref().unwrap_or("any"))),
             None => source.ports,
@@ -148,6 +149,7 @@ impl EndText {
                 parts.push(format!("not {excluded}"));
             }
         }
+
         parts.retain(|part| !part.is_empty());
         let mut addresses = joined(&parts, " and ");
         if let Some(names) = joined(interfaces, ",") {
@@ -163,7 +165,8 @@ pub fn peers_text(end: &EntityRule, everybody: &str) -> String {
     EndText::of(end, everybody).addresses.unwrap_or_else(|| everybody.to_owned())
 }
 
-/// The ports without a protocol, as a command has them, if one rule is for TCP and the other for the same ports of UDP.
+/// One text for two rules that have the same ports, one for TCP and one for UDP: the ports without a protocol, as a command has them.
+/// `None` if the rules are no such pair.
 pub fn shared_ports_text(tcp: &Rule, udp: &Rule) -> Option<String> {
     let has_only_ports = |rule: &Rule, protocol| {
         rule.protocol == Some(protocol)
@@ -177,7 +180,8 @@ pub fn shared_ports_text(tcp: &Rule, udp: &Rule) -> Option<String> {
     (is_pair && *ports == udp.destination.ports).then(|| service_text(None, None, ports_text(ports)))
 }
 
-/// A selector of `allow` as it was typed. Others stay as they are.
+/// Shortens a selector that `allow` has generated to what the user typed: `role == 'web'` becomes `role=web`. Other selectors stay as they
+/// are.
 pub fn selector_text(text: &str) -> String {
     let term = |term: &str| match term.strip_suffix('\'').and_then(|term| term.split_once(" == '")) {
         _ if term == format!("has({PROTECTED})") => Some("protected hosts".to_owned()),
@@ -189,6 +193,7 @@ pub fn selector_text(text: &str) -> String {
         Some((LIST, name)) => Some(format!("list {name}")),
         pair => pair.map(|(key, value)| format!("{key}={value}")),
     };
+
     let alternative =
         |terms: &str| Some(terms.split(" && ").map(term).collect::<Option<Vec<_>>>()?.join(","));
     text.split(" || ")
@@ -236,7 +241,8 @@ fn joined(parts: &[String], separator: &str) -> Option<String> {
     if parts.is_empty() { None } else { Some(parts.join(separator)) }
 }
 
-/// The words that are left of a command in the name of its policy: `allow 80 tcp to web1`.
+/// Recovers the words of a command from the name of its policy: `allow-80-tcp-to-web1-HASH` gives `allow 80 tcp to web1`. `None` if no
+/// command has generated the name.
 pub fn command_in_name(name: &str) -> Option<String> {
     let (slug, hash) = admission::nat_name(name).unwrap_or(name).rsplit_once('-')?;
     let is_hash = hash.len() == HASH_DIGITS && hash.bytes().all(|digit| digit.is_ascii_hexdigit());

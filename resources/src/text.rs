@@ -1,4 +1,5 @@
-//! Text files as editors save them: their encodings and line ends, and characters that only look like those of ASCII.
+//! Handles text that people have written: decodes files in the encodings and line ends of common editors, finds characters that only look
+//! like ASCII, and makes a text safe to print on a terminal.
 
 /// Why the bytes of a file are not text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -29,11 +30,12 @@ pub fn decode(bytes: &[u8]) -> Result<String, EncodingError> {
     Ok(text.replace("\n\u{feff}", "\n"))
 }
 
-/// Invalid bytes in a comment are accepted: an editor with a Windows code page writes them for each accented letter.
+/// Decodes UTF-8. Invalid bytes in a `#` comment are accepted, because an editor with a Windows code page writes one for each accent.
 fn utf8(bytes: &[u8]) -> Result<String, EncodingError> {
     if let Ok(text) = str::from_utf8(bytes) {
         return Ok(text.to_owned());
     }
+
     for (index, line) in bytes.split(|byte| *byte == b'\n').enumerate() {
         let Some(start) = line.utf8_chunks().next().filter(|start| !start.invalid().is_empty()) else {
             continue;
@@ -58,7 +60,7 @@ fn utf32(bytes: &[u8], unit: fn([u8; 4]) -> u32) -> Result<String, EncodingError
     collect(units.iter().copied().map(unit).map(char::from_u32), rest, "UTF-32")
 }
 
-/// `rest` has the bytes of an incomplete character at the end.
+/// Joins decoded characters, among which `None` is an invalid one. `rest` has the bytes of an incomplete character at the end.
 fn collect(
     characters: impl Iterator<Item = Option<char>>,
     rest: &[u8],

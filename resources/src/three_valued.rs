@@ -1,4 +1,4 @@
-//! Logic for conditions whose result can be unknown, which `None` stands for.
+//! Three-valued logic for conditions whose result can be unknown. A value is an `Option<bool>`, in which `None` means unknown.
 
 use std::ops::Not;
 
@@ -15,7 +15,7 @@ pub fn all(values: impl IntoIterator<Item = Option<bool>>) -> Option<bool> {
     result
 }
 
-/// Whether one value is true. `None` if that depends on an unknown one.
+/// Whether at least one value is true. `None` if that depends on an unknown one.
 pub fn any(values: impl IntoIterator<Item = Option<bool>>) -> Option<bool> {
     all(values.into_iter().map(|value| value.map(Not::not))).map(Not::not)
 }

@@ -1,4 +1,5 @@
-//! The commands that admit a denied connection. [`crate::traffic::Adviser`] finds and tests them.
+//! A *remedy* is a command that would admit a denied connection, such as `allow 443/tcp --from 10.0.0.7`. The API sends remedies to the
+//! client as suggestions. This file has only the types, and [`crate::traffic::Adviser`] finds and tests the commands.
 
 use appliance_planner::rule_command::RuleCommand;
 use appliance_resources::Message;
@@ -33,7 +34,7 @@ pub enum RemedyKind {
     Unblock,
     /// It adds the port forward or the masquerading that a trial removes.
     RestoreNat,
-    /// A remedy of a later version.
+    /// A kind of remedy that only a later version knows.
     #[serde(other)]
     Other,
 }

@@ -1,4 +1,5 @@
-//! Translates another firewall into our commands. It has no I/O of its own: the caller provides a [`System`].
+//! The importer translates the rules of another firewall into our commands, such as `protect` and `allow`. It also writes the shell
+//! commands that switch that firewall off. It has no I/O of its own: the caller provides a [`System`].
 //!
 //! ```text
 //!   iptables-save, ufw ──► read ──► model: tables and chains ──► translate ──► Import: protect, rules, differences

@@ -1,6 +1,6 @@
-//! "Did you mean": the known word that a misspelled one is closest to.
+//! Finds the known word that is closest to a misspelled one, for the hint "did you mean" in error messages.
 
-/// One wrong letter for each of this many letters is a spelling mistake. With more, it is another word.
+/// A candidate is similar if it needs at most one edit for each this many letters of the word. With more edits, it is another word.
 const LETTERS_PER_MISTAKE: usize = 4;
 
 /// The closest candidate, without regard to case. `None` if no candidate is similar.

@@ -1,4 +1,4 @@
-//! The two IP versions, and their addresses as numbers.
+//! `Family` is an IP version. It converts addresses and networks to `u128` numbers and back, so that the same code calculates with both.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -143,7 +143,7 @@ impl<T> ByFamily<T> {
         }
     }
 
-    /// The same, to change it.
+    /// The value for one family, to change it.
     pub fn get_mut(&mut self, family: Family) -> &mut T {
         match family {
             Family::V4 => &mut self.v4,

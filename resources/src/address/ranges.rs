@@ -154,7 +154,7 @@ impl Ranges {
         self.within(range).next() == Some(range)
     }
 
-    /// The cost depends on the shorter of the two sets.
+    /// The ranges that are in both sets. The cost depends on the shorter of the two sets.
     fn common<'a>(&'a self, other: &'a Ranges) -> impl Iterator<Item = Range> {
         let (short, long) =
             if self.ranges.len() <= other.ranges.len() { (self, other) } else { (other, self) };

@@ -1,9 +1,9 @@
-//! Blocks: GlobalNetworkSets whose addresses can open no connection to any host, or to the one host in [`ONLY_ON`].
+//! A *block* is a GlobalNetworkSet whose addresses can open no connection to any host, or to the one host in [`ONLY_ON`].
 //!
-//! Each `ctl block` writes a small object of its own, so that concurrent blocks do not conflict. No selector matches a block:
-//! otherwise a rule that allows `all()` would admit its addresses as soon as it has expired.
+//! Each `ctl block` writes a small object of its own, so that concurrent blocks do not conflict. No selector matches a block. Otherwise a
+//! rule that allows `all()` would admit the blocked addresses as soon as the block has expired.
 //!
-//! A [`ban`] is a block that a program owns, and [`list_age`] says when a list of addresses was last written.
+//! A [`ban`] is a block that a program such as fail2ban owns, and [`list_age`] says when a list of addresses was last written.
 
 pub mod ban;
 pub mod list_age;
@@ -14,7 +14,7 @@ use crate::validate::Checker;
 
 /// The label that makes a GlobalNetworkSet a block. Its value is `true`.
 pub const BLOCK: &str = "appliance/block";
-/// The label of the sets that are the parts of a list, with its name.
+/// A list of addresses is stored in one or more sets. Each of them has this label, whose value is the name of the list.
 pub const LIST: &str = "appliance/list";
 /// The annotation that limits a block, or the ListSource of one, to a single host. Its value is the name of that host.
 pub const ONLY_ON: &str = "appliance/only-on";

@@ -1,8 +1,8 @@
-//! What a node reports about its host, apart from its interfaces and routes, which are in [`crate::network`].
+//! The types in which a node reports facts about its host. Interfaces and routes are in [`crate::network`].
 //!
-//! [`state`] says how well the host is protected, and [`listener`] what waits for packets there. [`nat`], [`source_nat`] and
-//! [`other_firewalls`] describe the rules of other programs, and a [`drop_problem`] is their conflict with one of ours.
-//! [`sites`] is about hosts that others see at the address of a router.
+//! [`state`] says how well the host is protected, and [`listener`] describes what listens there. [`nat`], [`source_nat`] and
+//! [`other_firewalls`] describe the rules of other programs. In a [`drop_problem`], such a rule drops what one of our rules allows.
+//! [`sites`] is about hosts behind NAT, which other hosts see at the address of a router.
 
 pub mod drop_problem;
 pub mod listener;

@@ -1,4 +1,6 @@
 //! BGPFilter: which routes Calico's BGP daemon sends and accepts.
+//!
+//! The kind exists so that Calico's manifests can be applied. Its objects are stored but have no effect, because no node runs BGP.
 
 use serde_json::{Map, Value};
 

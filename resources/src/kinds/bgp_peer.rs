@@ -1,4 +1,6 @@
 //! BGPPeer: a session of Calico's BGP daemon with another router.
+//!
+//! The kind exists so that Calico's manifests can be applied. Its objects are stored but have no effect, because no node runs BGP.
 
 use serde_json::{Map, Value};
 

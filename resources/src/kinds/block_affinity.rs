@@ -1,4 +1,6 @@
-//! BlockAffinity: the host that has claimed a block of addresses. Calico's IPAM writes it.
+//! BlockAffinity: the host that has claimed a block of addresses. Calico's IP address management (IPAM) writes it.
+//!
+//! The kind exists so that Calico's data can be applied. Its objects are stored but have no effect, because no node assigns addresses.
 
 use super::{
     Definition,

@@ -1,4 +1,6 @@
 //! CalicoNodeStatus: a request for the BGP status of a host, and the answer.
+//!
+//! The kind exists so that Calico's manifests can be applied. Its objects are stored but have no effect, because no node runs BGP.
 
 use serde_json::{Map, Value};
 

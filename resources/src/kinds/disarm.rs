@@ -1,4 +1,5 @@
-//! Disarm: the last use of `appliance disarm` or `appliance arm` on a host. This kind is not from Calico.
+//! Disarm: the record of the last use of `appliance disarm`, which opens a host for a limited time in an emergency, or of `appliance arm`,
+//! which closes it again. Each host writes its own object. This kind is not from Calico.
 
 use super::{
     Definition,

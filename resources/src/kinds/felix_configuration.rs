@@ -1,4 +1,5 @@
-//! FelixConfiguration: settings of the enforcer for all nodes, for some, or for one.
+//! FelixConfiguration: settings of the *enforcer*, the part of a node that puts policy into the kernel. Calico calls its enforcer Felix.
+//! An object applies to all nodes, to some, or to one.
 //!
 //! Only the settings that the enforcer uses have a typed field. All other settings of Calico are kept unchanged in
 //! `other`, so that an object can move from and to a Calico cluster. [`crate::node_configuration`] merges the objects
@@ -63,7 +64,7 @@ impl Definition for FelixConfiguration {
         }
     }
 
-    /// Checks the settings that the enforcer uses. A node could not report an invalid one to its author.
+    /// Checks the settings that the enforcer uses. A node that found an invalid one later could not report it to its author.
     fn check(&self, checker: &mut Checker) {
         let (name, spec) = (&self.metadata.name, &self.spec);
         if let Some(selector) = &spec.node_selector {
@@ -74,6 +75,7 @@ impl Definition for FelixConfiguration {
                 checker.forbidden("spec.nodeSelector", reason);
             }
         }
+
         let (inbound, outbound) = (&spec.failsafe_inbound_host_ports, &spec.failsafe_outbound_host_ports);
         check_failsafes(checker, "spec.failsafeInboundHostPorts", inbound.as_deref());
         check_failsafes(checker, "spec.failsafeOutboundHostPorts", outbound.as_deref());
@@ -270,8 +272,8 @@ const fn udp(port: u16) -> ProtoPort {
     ProtoPort::open(ProtocolName::Udp, port)
 }
 
-/// Default inbound ports: SSH, DHCP, BGP, etcd and our peers (2379, 2380), Typha, the API (6443), and the old ports of
-/// etcd.
+/// The default inbound *failsafe ports*, which no policy closes: SSH, DHCP, BGP, etcd and our peers (2379, 2380), Calico's Typha (5473),
+/// the API (6443), and the old ports of etcd.
 pub const FAILSAFE_INBOUND: &[ProtoPort] =
     &[tcp(22), udp(68), tcp(179), tcp(2379), tcp(2380), tcp(5473), tcp(6443), tcp(6666), tcp(6667)];
 
@@ -319,7 +321,7 @@ fn one_of(words: &'static [&'static str]) -> impl Fn(&str) -> Result<(), String>
     }
 }
 
-/// A prefix may be longer than an interface name, as in Calico. Then it has no effect.
+/// Checks `interfacePrefix`. As in Calico, a prefix may be longer than an interface name, and then has no effect.
 fn prefixes(text: &str) -> Result<(), String> {
     let legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
     if !text.split(',').all(|word| !word.is_empty() && word.bytes().all(legal)) {
@@ -329,6 +331,7 @@ fn prefixes(text: &str) -> Result<(), String> {
     Ok(())
 }
 
+/// Checks `interfaceExclude`: interface names and `/regular expressions/`, separated by commas.
 fn exclusions(text: &str) -> Result<(), String> {
     for word in text.split(',') {
         match word.strip_prefix('/').and_then(|rest| rest.strip_suffix('/')) {
@@ -396,6 +399,7 @@ fn check_route_tables(checker: &mut Checker, settings: &Map<String, Value>) {
             checker.invalid(PATH, range.clone(), reason);
         }
     }
+
     for (index, range) in ranges.and_then(Value::as_array).into_iter().flatten().enumerate() {
         let at = format!("spec.routeTableRanges[{index}]");
         let (min, max) = bounds(range);

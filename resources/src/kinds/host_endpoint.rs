@@ -49,6 +49,7 @@ impl Definition for HostEndpoint {
     fn check(&self, checker: &mut Checker) {
         refuse_namespace_label(checker, &Self::INFO, &self.metadata);
         check_protection(checker, self);
+
         let spec = &self.spec;
         if spec.node.is_empty() {
             checker.required("spec.node", "node must be specified");
@@ -64,6 +65,7 @@ impl Definition for HostEndpoint {
         if spec.interface_name.is_empty() && spec.expected_ips.is_empty() {
             checker.required("spec", "at least one of interfaceName or expectedIPs must be specified");
         }
+
         checker.unique_texts("spec.expectedIPs", &spec.expected_ips, is_address);
         checker.unique_texts("spec.profiles", &spec.profiles, name::endpoint);
         for (index, port) in spec.ports.iter().enumerate() {
@@ -106,7 +108,7 @@ object! {
     }
 }
 
-/// With the value `true`, the endpoint of a protected host denies nothing, and its host records what it would deny.
+/// The label for observing a protected host. With the value `true`, the endpoint denies nothing, and the host records what it would deny.
 pub const OBSERVE: &str = "appliance/observe";
 
 impl HostEndpoint {
@@ -121,6 +123,7 @@ impl HostEndpoint {
     }
 }
 
+/// Checks the label `PROTECTED`, and `guestBridges`, which only a protected host may have.
 fn check_protection(checker: &mut Checker, endpoint: &HostEndpoint) {
     let (path, bridges) = ("spec.guestBridges", &endpoint.spec.guest_bridges);
     let Some(value) = endpoint.metadata.labels.get(PROTECTED) else {

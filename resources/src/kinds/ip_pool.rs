@@ -1,4 +1,6 @@
 //! IPPool: addresses that Calico assigns to workloads.
+//!
+//! The kind exists so that Calico's data can be applied. Its objects are stored but have no effect, because no node assigns addresses.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -163,7 +165,9 @@ impl IPPoolSpec {
                 invalid(format!("IPPool CIDR overlaps with {name}"));
             }
         }
+
         let family = Family::of(&net);
+        // The allowed prefix lengths of a block, and the default one.
         let (sizes, default_size) = family.select((20..=32, 26), (116..=128, 122));
         let size = self.block_size.filter(|size| *size != 0);
         if !self.disabled && u32::from(net.prefix_len()) > size.unwrap_or(default_size) {

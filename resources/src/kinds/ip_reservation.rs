@@ -1,4 +1,6 @@
 //! IPReservation: addresses that Calico does not assign.
+//!
+//! The kind exists so that Calico's data can be applied. Its objects are stored but have no effect, because no node assigns addresses.
 
 use super::{
     Definition,

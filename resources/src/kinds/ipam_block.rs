@@ -1,4 +1,6 @@
-//! IPAMBlock: a block of addresses, and the workloads that have them. Calico's IPAM writes it.
+//! IPAMBlock: a block of addresses, and the workloads that have them. Calico's IP address management (IPAM) writes it.
+//!
+//! The kind exists so that Calico's data can be applied. Its objects are stored but have no effect, because no node assigns addresses.
 
 use serde_json::{Map, Value};
 

@@ -1,4 +1,6 @@
 //! IPAMConfiguration: how Calico assigns addresses.
+//!
+//! The kind exists so that Calico's data can be applied. Its objects are stored but have no effect, because no node assigns addresses.
 
 use super::{
     Definition,

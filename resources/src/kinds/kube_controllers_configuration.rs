@@ -1,4 +1,6 @@
 //! KubeControllersConfiguration: settings of Calico's controllers for Kubernetes.
+//!
+//! The kind exists so that Calico's manifests can be applied. Its objects are stored but have no effect, because there is no Kubernetes.
 
 use serde_json::{Map, Value};
 

@@ -1,4 +1,5 @@
-//! Node: a host that runs the appliance. `nodeSelector` uses its labels. The other fields are only stored.
+//! Node: a host that runs the appliance. The `nodeSelector` of a FelixConfiguration selects hosts by the labels of these objects. Most
+//! other fields come from Calico and are only stored.
 
 use serde_json::{Map, Value};
 
@@ -43,6 +44,7 @@ impl Definition for Node {
         for (index, address) in spec.addresses.iter().enumerate() {
             checker.text(&format!("spec.addresses[{index}].address"), &address.address, is_net);
         }
+
         if let Some(bgp) = &spec.bgp {
             if *bgp == NodeBgp::default() {
                 checker.add_error("spec.bgp", None, Cause::Invalid, "must not be empty");
@@ -51,6 +53,7 @@ impl Definition for Node {
             checker.optional_text("spec.bgp.ipv6Address", &bgp.ipv6_address, is_net);
             checker.optional_text("spec.bgp.ipv4IPIPTunnelAddr", &bgp.ipv4_ipip_tunnel_addr, is_address);
         }
+
         for (index, reference) in spec.orch_refs.iter().enumerate() {
             if reference.orchestrator.is_empty() {
                 let path = format!("spec.orchRefs[{index}].orchestrator");

@@ -1,4 +1,5 @@
-//! The endpoints to which a policy applies, and its rules. All kinds of policies use these fields; each kind leaves out some.
+//! `PolicySpec`, the `spec` of GlobalNetworkPolicy, NetworkPolicy and their staged forms: the endpoints to which a policy applies, and its
+//! rules. A kind can leave some of the fields out of its schema.
 
 use super::definition::{AGE, Cell, Column, NAME, always, wide};
 use crate::field_error::{Cause, quoted_list};
@@ -88,12 +89,13 @@ impl PolicySpec {
             self.types = self.default_types();
         }
         metadata.labels.insert(labels::TIER.to_owned(), self.tier.clone());
-        // Decoding leaves room for four rules, with about 3 kB, and nodes keep thousands of policies.
+
+        // Free the spare capacity. Decoding reserves room for four rules, about 3 kB, and a node keeps thousands of policies.
         self.ingress.shrink_to_fit();
         self.egress.shrink_to_fit();
     }
 
-    /// Sets the action of a staged policy.
+    /// Gives a staged policy its default action, `Set`.
     pub(crate) fn set_staged_action(&mut self) {
         if self.staged_action.is_empty() {
             self.staged_action = STAGED_ACTIONS[0].to_owned();
@@ -128,13 +130,14 @@ impl PolicySpec {
         self.check_hints(checker);
     }
 
-    /// Refuses rules with conditions that do not exist here. Otherwise a rule could match more packets than its author wants.
+    /// Refuses rules with conditions that no node enforces, such as `http`. Such a rule would match more packets than its author wants.
     pub(crate) fn refuse_unenforced(&self, checker: &mut Checker) {
         refuse_unenforced(checker, "spec.ingress", &self.ingress);
         refuse_unenforced(checker, "spec.egress", &self.egress);
     }
 
-    /// A policy applies before connection tracking, before destination NAT, or after both.
+    /// Checks the restrictions of `doNotTrack` and `preDNAT`. A policy applies before connection tracking, before destination NAT, or after
+    /// both.
     fn check_stages(&self, checker: &mut Checker) {
         if self.pre_dnat && self.do_not_track {
             checker.forbidden("spec.preDNAT", "preDNAT and doNotTrack cannot both be true");
@@ -145,6 +148,7 @@ impl PolicySpec {
         if self.pre_dnat && self.types.contains(&PolicyType::Egress) {
             checker.forbidden("spec.types", "preDNAT policy cannot have 'Egress' type");
         }
+
         for direction in [PolicyType::Ingress, PolicyType::Egress] {
             for (index, rule) in self.rules(direction).iter().enumerate() {
                 let at = |key| format!("{}[{index}].metadata.annotations[{key}]", direction.rules_path());
@@ -159,12 +163,14 @@ impl PolicySpec {
                 }
             }
         }
+
         if (self.pre_dnat || self.do_not_track) && !self.apply_on_forward {
             let reason = "applyOnForward must be true if either preDNAT or doNotTrack is true";
             checker.invalid("spec.applyOnForward", false, reason);
         }
     }
 
+    /// The reason why the rules of this policy cannot have DNS names. `None` if they can.
     fn why_no_domains(&self, is_namespaced: bool) -> Option<&'static str> {
         if is_namespaced {
             Some(policy_domains::NOT_FOR_HOSTS)

@@ -15,7 +15,7 @@ use crate::{
 /// Maximum number of cases in a test.
 const CASES_MAX: usize = 500;
 
-/// Maximum number of ports in a case, and of networks at one end.
+/// Maximum number of ports in a case, and of networks in its `from` or `to`.
 const ITEMS_MAX: usize = 50;
 
 kind! {
@@ -60,6 +60,7 @@ impl Definition for PolicyTest {
 fn check_case(checker: &mut Checker, path: &str, case: &PolicyTestCase) {
     check_end(checker, &format!("{path}.from"), &case.from);
     check_end(checker, &format!("{path}.to"), &case.to);
+
     let ports = format!("{path}.ports");
     match case.protocol {
         ProtocolName::Icmp | ProtocolName::IcmpV6 if !case.ports.is_empty() => {

@@ -45,10 +45,11 @@ impl Definition for Revision {
     };
 }
 
-/// Objects that a table names for each revision.
+/// Upper limit for the changed objects that the summary of a revision names.
 const SUMMARY_CHANGES_MAX: usize = 3;
 
-/// The administrative action with its place, or the changed objects, as `+Kind/name` (created), `-Kind/name` (deleted) or `Kind/name`.
+/// The column "Changes": the administrative action and where it was taken, or the changed objects as `+Kind/name` (created), `-Kind/name`
+/// (deleted) or `Kind/name` (updated).
 fn changes(revision: &Value) -> String {
     let spec = revision.get("spec").cloned().unwrap_or_default();
     serde_json::from_value::<RevisionSpec>(spec).unwrap_or_default().summary()
@@ -62,6 +63,7 @@ impl RevisionSpec {
             (action, "") => return format!("{action} (from {})", self.source),
             (action, host) => return format!("{action} (on {host})"),
         }
+
         let keeps_trials = self.is_only_trial();
         let changes = self.changes.iter().filter(|change| keeps_trials || !change.is_trial());
         let mut texts: Vec<String> =

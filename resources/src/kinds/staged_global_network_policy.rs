@@ -1,4 +1,4 @@
-//! StagedGlobalNetworkPolicy: a GlobalNetworkPolicy that is not enforced yet.
+//! StagedGlobalNetworkPolicy: a GlobalNetworkPolicy that is not enforced yet. Hosts only count the packets that it would deny.
 
 use super::{
     Definition,

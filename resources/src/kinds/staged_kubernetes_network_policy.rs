@@ -1,4 +1,6 @@
-//! StagedKubernetesNetworkPolicy: a NetworkPolicy of Kubernetes that is not enforced yet.
+//! StagedKubernetesNetworkPolicy: a draft of a NetworkPolicy of Kubernetes.
+//!
+//! The kind exists so that Calico's manifests can be applied. Its objects are stored but have no effect on packets.
 
 use serde_json::{Map, Value};
 

@@ -1,4 +1,4 @@
-//! StagedNetworkPolicy: a NetworkPolicy that is not enforced yet.
+//! StagedNetworkPolicy: a NetworkPolicy that is not enforced yet. Hosts only count the packets that it would deny.
 
 use super::{
     Definition,

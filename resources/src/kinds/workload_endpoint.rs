@@ -80,11 +80,13 @@ impl Definition for WorkloadEndpoint {
         ] {
             checker.optional_text(field, value, rule);
         }
+
         if spec.interface_name.is_empty() {
             checker.required("spec.interfaceName", "interfaceName must be specified");
         } else {
             checker.text("spec.interfaceName", &spec.interface_name, name::interface);
         }
+
         checker.unique_texts("spec.ipNetworks", &spec.ip_networks, is_host_net);
         for (index, nat) in spec.ip_nats.iter().enumerate() {
             check_nat(checker, &format!("spec.ipNATs[{index}]"), nat, spec);
@@ -160,7 +162,7 @@ object! {
 }
 
 impl WorkloadEndpointSpec {
-    /// The name that belongs to these values: node, orchestrator, workload and endpoint, joined by `-`. A `-` inside a
+    /// The name that the object must have: node, orchestrator, workload and endpoint, joined by `-`. A `-` inside a
     /// part is written twice. `None` if a part is empty, or starts or ends with `-`, because the parts could not be
     /// distinguished.
     pub fn derived_name(&self) -> Option<String> {

@@ -1,6 +1,7 @@
 //! The `Status` object of Kubernetes: the response to a refused request, and to some successful ones.
 //!
-//! Clients of Kubernetes read the texts and reasons, so they are those of Kubernetes. `ctl` reads the [`Failure`].
+//! Kubernetes clients parse the texts and reasons, so these are exactly those of Kubernetes. Our own client, `ctl`, reads the typed facts
+//! in the additional [`Failure`].
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -33,7 +34,7 @@ pub struct Status {
     pub details: Option<StatusDetails>,
     /// The HTTP status.
     pub code: u16,
-    /// The facts about an error. Nodes up to 0.5.0 do not send them.
+    /// The typed facts about an error, for `ctl`. Nodes up to version 0.5.0 do not send them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<Box<Failure>>,
 }
@@ -135,7 +136,7 @@ impl Status {
             .with_message(message)
     }
 
-    /// What a client can act on.
+    /// The typed cause, by which a client recognises this error.
     pub fn cause(&self) -> FailureCause {
         self.failure.as_ref().map(|failure| failure.cause).unwrap_or_default()
     }
@@ -156,7 +157,7 @@ impl Status {
         }
     }
 
-    /// The facts about this error, to add one.
+    /// The typed facts about this error, to change them. They are created if they are missing.
     pub fn failure_mut(&mut self) -> &mut Failure {
         self.failure.get_or_insert_default()
     }
@@ -165,7 +166,7 @@ impl Status {
     pub fn with_cause(mut self, cause: FailureCause) -> Status {
         self.failure_mut().cause = cause;
 
-        // Released clients look for these in the details.
+        // Clients of earlier releases look for these causes in `details`.
         if matches!(cause, FailureCause::NoQuorum | FailureCause::PolicyTestsRunning | FailureCause::LockOut)
         {
             let reason = cause.as_str().to_owned();
@@ -175,7 +176,7 @@ impl Status {
         self
     }
 
-    /// Replaces the whole message. A separate reason stays.
+    /// Replaces the whole message. If `why` is stored separately, it stays as it is.
     pub fn with_message(mut self, message: impl Into<Message>) -> Status {
         let parts = message.into();
         self.message = parts.to_string();
@@ -191,7 +192,7 @@ impl Status {
         self.with_message(message)
     }
 
-    /// Appends a text to the message and to its reason.
+    /// Appends a text to the message, and also to `why` if that is stored separately.
     pub fn then(mut self, end: impl Into<Message>) -> Status {
         let end = end.into();
         if !self.failure_mut().why.is_empty() {
@@ -208,12 +209,13 @@ impl Status {
         self.with_subject(format!("line {line}: "))
     }
 
-    /// Begins the message with what it concerns, and keeps the reason separately.
+    /// Puts the object, the field or the line that the error concerns before the message. `why` keeps the text without it.
     fn with_subject(mut self, subject: String) -> Status {
         self.failure_mut().why = self.why();
         self.context(subject)
     }
 
+    /// Names the object in `details`.
     fn about(mut self, kind: Kind, name: &str) -> Status {
         let (name, group, kind) = (name.to_owned(), kind.group().to_owned(), kind.plural().to_owned());
         self.details = Some(StatusDetails { name, group, kind, ..StatusDetails::default() });

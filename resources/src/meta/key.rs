@@ -78,7 +78,7 @@ impl ResourceKey {
     }
 }
 
-/// Each write needs many paths, and `concat` allocates only once.
+/// The path of an object in the store. It uses `concat`, which allocates only once, because each write needs many paths.
 fn path(kind: Kind, namespace: Option<&str>, name: &str) -> String {
     let (root, plural) = (kind.info().group.store_prefix, kind.plural());
     match namespace {

@@ -83,7 +83,7 @@ impl Kind {
         format!("{}.{}", self.plural(), self.group())
     }
 
-    /// Whether clients write the objects. The nodes make the others, which only can be read.
+    /// Whether clients write objects of this kind. The nodes create the objects of the other kinds, which clients can only read.
     pub fn is_stored(self) -> bool {
         !matches!(self, Kind::NodeReport | Kind::Revision) && self.info().writers != Writers::Nodes
     }

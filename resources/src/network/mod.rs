@@ -1,10 +1,11 @@
-//! The description of a host's network: which way a packet takes through the host, before any policy applies.
+//! The model of a host's network, which tells the way that a packet takes through the host before any policy applies.
 //!
-//! [`HostNetwork`] has the interfaces, and combines `routing` with the `translation` of destinations and the `source_translation`.
-//! `summary` and `nat_outline` reduce it to what the cluster stores.
-//! The dataplane reads it from the kernel, and `protection::Scope` says which interfaces lead to guests.
-//! `forward_policy` and `forwarded_paths` tell which forwarded connections another table is certain to drop, and
-//! `foreign_ban` which connections of one client.
+//! The dataplane reads a [`HostNetwork`] from the kernel. It has the interfaces, the routes (`routing`), DNAT (`translation`) and SNAT
+//! (`source_translation`). `summary` and `nat_outline` reduce it to the part that the cluster stores. `protection::Scope` says which of the
+//! interfaces lead to *guests*, the containers and virtual machines of the host.
+//!
+//! Some files predict what the tables of other programs drop. `forward_policy` and `forwarded_paths` do so for forwarded connections, and
+//! `foreign_ban` for the connections of one banned client.
 
 mod address;
 mod bridge_filter;

@@ -1,4 +1,4 @@
-//! Finds the DNS servers in `resolv.conf`, and in the settings of dnsmasq and Unbound.
+//! Finds the DNS servers that a host uses, in the text of `resolv.conf` or of the configuration of dnsmasq or Unbound.
 
 use std::net::IpAddr;
 
@@ -10,6 +10,7 @@ pub fn parse(text: &str) -> Vec<IpAddr> {
     text.trim_start_matches('\u{feff}').split(['\n', '\r']).filter_map(server).collect()
 }
 
+/// The address in a line such as `nameserver 10.0.0.1`, `server=/example.org/10.0.0.1#53` or `forward-addr: 10.0.0.1@853`.
 fn server(line: &str) -> Option<IpAddr> {
     let (keyword, rest) = line.trim().split_once([' ', '\t', '=', ':'])?;
     if !["nameserver", "server", "forward-addr"].contains(&keyword) {

@@ -1,4 +1,5 @@
-//! The object that has decided about a packet, and its last change. Calculated and live traces show both.
+//! The types with which a trace explains a verdict: the object and the rule that have decided about a packet (`Origin`), and the last
+//! change of that object (`Change`). Calculated traces and traces of real packets both use them.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +11,7 @@ use crate::{PolicyType, ResourceKey};
 pub struct Change {
     /// Its revision.
     pub revision: u64,
-    /// The user who made it. Empty if the change is too old to be found; then its revision can be earlier.
+    /// The user who made it. Empty if the history no longer has the change, which can then be older than `revision`.
     #[serde(default)]
     pub author: String,
     /// When, as in RFC 3339.
@@ -21,7 +22,7 @@ pub struct Change {
     pub reason: String,
 }
 
-/// An object by its kind and name. A host with a newer version can name a kind that this one does not know.
+/// An object by its kind and name. The kind is a string, because a host with a newer version can name a kind that this one does not know.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Reference {
@@ -56,6 +57,6 @@ impl NamedConnections {
 pub struct Origin {
     /// The object.
     pub key: ResourceKey,
-    /// The list of rules, and the position in it.
+    /// The deciding rule, if there is one: whether it is an ingress or an egress rule, and its index in that list.
     pub rule: Option<(PolicyType, usize)>,
 }

@@ -143,7 +143,7 @@ pub enum AnyInterface {
     HostInterfaces,
     /// At interfaces without an endpoint of their own, and at those of workloads.
     AllInterfaces,
-    /// The same, and at interfaces whose own endpoint has no policy of this class.
+    /// As `AllInterfaces`, and also at interfaces whose own endpoint has no policy of the stage's class.
     WithoutPolicy,
 }
 
@@ -155,7 +155,7 @@ pub enum OnAllow {
     /// The packet skips the later stages of HostEndpoints on the same side, arriving or leaving. The stages of workloads
     /// and of the other side still apply.
     SkipHostEndpoint,
-    /// The same, and the packet is not tracked: NAT does not apply to it, and replies need a rule of their own.
+    /// As `SkipHostEndpoint`, and the packet is not tracked: NAT does not apply to it, and replies need a rule of their own.
     SkipHostEndpointUntracked,
     /// `defaultEndpointToHostAction` decides.
     EndpointToHostAction,
@@ -178,19 +178,19 @@ pub enum AtTheEnd {
     /// Each tier with a policy in this direction applies its default action. After the last tier, the packet continues
     /// with the next stage.
     Tiers,
-    /// The same, but after the last tier, the profiles decide. Without a decision, the packet is denied.
+    /// As `Tiers`, but after the last tier, the profiles decide. Without a decision, the packet is denied.
     TiersAndProfiles,
 }
 
-/// The failsafe ports of a stage.
+/// Which failsafe ports a stage accepts. These are ports such as SSH, which no policy can close.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Failsafes {
     /// None.
     None,
     /// The ports of the stage's direction.
     Ports,
-    /// The same, and replies from the ports of the other direction: before connection tracking, nothing else shows that
-    /// a packet is a reply.
+    /// As `Ports`, and also replies from the ports of the other direction. Before connection tracking, only the port shows that a packet is
+    /// a reply.
     PortsAndReplies,
 }
 
@@ -200,8 +200,8 @@ const RAW: i32 = -305;
 const MANGLE: i32 = -155;
 const FILTER: i32 = -5;
 
-/// After the mangle rules and before DNAT. A router with two uplinks sends the reset of a rejection by the mark that its mangle rules
-/// give the connection.
+/// After the mangle rules and before DNAT. A router with two uplinks routes by the mark that its mangle rules give a connection, so the TCP
+/// reset for a rejected connection needs that mark too.
 const BEFORE_DNAT: i32 = -125;
 
 /// What a workload needs for IPv6: multicast listener messages, router solicitations, and neighbour solicitations and

@@ -1,4 +1,5 @@
-//! The interfaces in rules and failsafe ports: a name such as `eth1`, or a prefix with a star such as `wg*`.
+//! Matches and compares the interface *patterns* of rules and failsafe ports. A pattern is a name such as `eth1`, or a prefix with a star
+//! such as `wg*`.
 
 /// The pattern for all interfaces. A packet that has no interface on that side does not match it.
 pub const ANY: &str = "*";
@@ -6,7 +7,7 @@ pub const ANY: &str = "*";
 /// Upper limit for the patterns in one list. Each needs a rule in the kernel.
 pub const PATTERNS_MAX: usize = 16;
 
-/// Whether an interface has this pattern. If `name` is a pattern too: whether all of its interfaces have.
+/// Whether the interface `name` matches the pattern. If `name` is a pattern too: whether all interfaces that it stands for match.
 pub fn matches(pattern: &str, name: &str) -> bool {
     match pattern.strip_suffix('*') {
         Some(prefix) => name.starts_with(prefix),

@@ -1,11 +1,10 @@
 //! The rules of policies and profiles, as in Calico.
 //!
-//! A rule matches if all its conditions are true; an omitted or empty condition is always true. [`port`], [`protocol`]
-//! and [`cidr`] are the values in rules. Ranges and selectors are kept as the operator wrote them. Validation checks
-//! them, and the enforcer parses them again.
+//! A rule matches if all its conditions are true; an omitted or empty condition is always true. [`port`], [`protocol`] and [`cidr`] are the
+//! values in rules. Ranges and selectors are kept as the operator wrote them. Validation checks them, and the enforcer parses them again.
 //!
-//! Code that depends on all conditions destructures [`Rule`] and [`EntityRule`] without `..`, and so do the readers of their
-//! parsed forms. A reader that overlooked a new condition would treat the rule as wider than it is; this way it does not compile.
+//! Code that depends on all conditions destructures [`Rule`], [`EntityRule`] and their parsed forms without `..`. A new condition then
+//! causes a compile error there. Code that overlooked it would treat the rule as wider than it is.
 
 use serde_json::{Map, Value};
 

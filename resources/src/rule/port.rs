@@ -68,6 +68,7 @@ impl Port {
         if let Some(port) = number(text) {
             return port.and_then(|port| Port::range(port, port));
         }
+
         if let Some((min, max)) = text.split_once(':') {
             let min = number(min).ok_or_else(|| malformed(format!("invalid port range ({text})")))?;
             let max = number(max).ok_or_else(|| malformed(format!("invalid port range ({text})")))?;
@@ -75,9 +76,12 @@ impl Port {
             let max = max.map_err(|_| malformed(format!("invalid maximum port number in range ({text})")))?;
             return Port::range(min, max);
         }
+
+        // A text such as `80,443` or `80/tcp` is a common mistake, and gets its own advice.
         if text.split([',', ' ', '/']).next().is_some_and(|first| first != text && number(first).is_some()) {
             return Err(malformed("invalid name for named port: write a list such as [80, 443], and the protocol in its own field".to_owned()));
         }
+
         let legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-');
         if text.is_empty() || text.len() > PORT_NAME_MAX || !text.bytes().all(legal) {
             return Err(malformed(format!(

@@ -1,4 +1,4 @@
-//! The result of all rules for a packet.
+//! `Verdict`, the final result of all rules for a packet. Unlike the `Action` of a single rule, it cannot be Log or Pass.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,5 @@
-//! A field for a long list in an object that is often cloned.
+//! `SharedList`, a copy-on-write list of strings. It keeps clones cheap for objects with long lists, such as the policy names in a
+//! NodeReport.
 
 use std::ops::Deref;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! The expression of a selector, and its evaluation.
 //!
-//! The parser limits the depth, so functions can be recursive.
+//! The functions here are recursive, which is safe because the parser limits the depth of an expression.
 
 use std::fmt;
 

@@ -34,7 +34,7 @@ pub(super) enum Token {
     End,
 }
 
-/// The operators that are words. Some have two words.
+/// The operators that are words: the first word, the second word or an empty text, and the token.
 const WORD_OPERATORS: &[(&str, &str, Token)] = &[
     ("contains", "", Token::Contains),
     ("starts", "with", Token::StartsWith),
@@ -43,7 +43,7 @@ const WORD_OPERATORS: &[(&str, &str, Token)] = &[
     ("in", "", Token::In),
 ];
 
-/// Splits the text into tokens. The last one is always `End`.
+/// Splits the text into tokens, each with its byte offset. The last one is always `End`.
 pub(super) fn tokens(text: &str) -> Result<Vec<(usize, Token)>, SelectorError> {
     let mut tokens = Vec::new();
     let mut rest = skip_blanks(text);

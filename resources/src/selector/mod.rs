@@ -122,7 +122,7 @@ impl Selector {
         Selector { expr: self.expr.negated() }
     }
 
-    /// Adds a prefix to all labels. Policy sees the labels of namespaces and service accounts with a prefix.
+    /// Adds a prefix to all label names. A selector of namespaces or service accounts needs that, because their labels have a prefix.
     pub fn with_label_prefix(&self, prefix: &str) -> Selector {
         let rename = |leaf: &Expr| match leaf {
             Expr::Label(label, condition) => Expr::Label(format!("{prefix}{label}"), condition.clone()),

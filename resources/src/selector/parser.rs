@@ -1,4 +1,4 @@
-//! Parses tokens into an expression, by recursive descent.
+//! Parses the tokens of a selector into an expression, by recursive descent. The grammar is in `mod.rs`.
 //!
 //! Only parentheses cause recursion, and their depth is limited, so that no input can exhaust the stack.
 
@@ -24,8 +24,11 @@ pub(super) fn parse(text: &str) -> Result<Expr, SelectorError> {
 
 /// The state of the parser. `End` is the last token, and is never consumed.
 struct Parser {
+    /// Each token with its byte offset in the text.
     tokens: Vec<(usize, Token)>,
+    /// The index of the next token.
     next: usize,
+    /// The number of open parentheses.
     depth: usize,
 }
 
@@ -117,6 +120,7 @@ impl Parser {
         &self.tokens[self.next].1
     }
 
+    /// Consumes the next token, and returns it with its byte offset.
     fn step(&mut self) -> (usize, Token) {
         let found = self.tokens[self.next].clone();
         if found.1 != Token::End {
@@ -125,6 +129,7 @@ impl Parser {
         found
     }
 
+    /// Consumes the next token if it is `wanted`, and returns whether it was.
     fn take(&mut self, wanted: &Token) -> bool {
         let found = self.peek() == wanted;
         if found {
@@ -141,7 +146,7 @@ impl Parser {
     }
 }
 
-/// A group with one operand is the operand itself.
+/// Combines the operands with `many`, which is `Expr::And` or `Expr::Or`. A single operand is returned as it is.
 fn group(mut operands: Vec<Expr>, many: fn(Vec<Expr>) -> Expr) -> Expr {
     match operands.len() {
         1 => operands.remove(0),

@@ -1,7 +1,8 @@
-//! The restrictions that a selector puts on single labels.
+//! Derives from a selector what it requires of single labels. For example, `role == 'db' && has(zone)` requires that `role` is `db`, and
+//! that `zone` is present.
 //!
-//! An index uses them to find the few objects that can match. They may allow more objects than the selector, but never
-//! fewer.
+//! An index of labels uses these *restrictions* to find the few objects that can match. They may allow more objects than the selector, but
+//! never fewer.
 
 use std::collections::{BTreeMap, BTreeSet};
 

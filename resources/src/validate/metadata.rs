@@ -1,4 +1,4 @@
-//! The checks of labels and annotations.
+//! Validates labels and annotations by the rules of Kubernetes: the syntax of keys and label values, and the size of the annotations.
 
 use crate::field_error::Cause;
 use crate::labels::Labels;

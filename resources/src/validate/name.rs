@@ -83,7 +83,8 @@ pub fn interface(text: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// An interface name, or a prefix with a star. The error has the right form of what `ip link` prints and what iptables takes.
+/// An interface name, or a prefix with a star. For the notations of iptables (`wg+`) and of `ip link` (`eth0@if5`), the error shows the
+/// right form.
 pub fn interface_pattern(pattern: &str) -> Result<(), String> {
     if pattern == crate::rule::interface::ANY {
         return Ok(());

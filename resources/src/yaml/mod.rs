@@ -1,8 +1,8 @@
 //! Reads and writes YAML.
 //!
-//! `reader` builds the trees of `tree` from the events of the parser. A tree has line numbers for messages, and keeps unquoted
-//! values as they were typed; `plain` says which type they have if no schema does. `advice` explains syntax errors. The writer
-//! produces the format of Calico's tools.
+//! `reader` turns the events of the parser into a `tree`, which has line numbers for messages, and keeps unquoted values as they were
+//! typed. `plain` says which type such a value has if no schema decides that. `advice` explains syntax errors. `write` produces the format
+//! of Calico's tools, and `scalar` chooses the quotes for it.
 
 mod advice;
 mod plain;

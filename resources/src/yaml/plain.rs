@@ -1,8 +1,8 @@
-//! The types of plain scalars, which are values without quotes.
+//! Interprets the *plain scalars* of YAML, which are the values without quotes, as null, a boolean, a number or a string.
 
 use serde_json::{Number, Value};
 
-/// The value in YAML 1.2. Only `true` and `false` are booleans, so a label `enabled: yes` is a string.
+/// The value if no schema gives it a type, by the rules of YAML 1.2. Only `true` and `false` are booleans, so `enabled: yes` is a string.
 pub(super) fn resolve(text: &str) -> Value {
     if is_null(text) {
         Value::Null
@@ -32,12 +32,15 @@ pub fn number(text: &str) -> Option<Number> {
     if !unsigned.starts_with(|first: char| first.is_ascii_digit() || first == '.') {
         return None;
     }
+
     let (radix, digits) = match unsigned.split_at_checked(2) {
         Some(("0x" | "0X", digits)) => (16, digits),
         Some(("0o" | "0O", digits)) => (8, digits),
         Some(("0b" | "0B", digits)) => (2, digits),
         _ => (10, unsigned),
     };
+
+    // Underscores may separate groups of digits, as in `1_000`.
     let is_group = |group: &str| !group.is_empty() && group.chars().all(|digit| digit.is_digit(radix));
     let whole =
         digits.split('_').all(is_group).then(|| i128::from_str_radix(&digits.replace('_', ""), radix));

@@ -1,8 +1,10 @@
-//! Builds trees from the events of the YAML parser.
+//! Reads YAML text into trees with line numbers, from the events of the parser.
 //!
-//! The reader refuses what a parser would drop from a value: `selector: !has(a)` is an empty value with a tag, and an empty
-//! selector matches everything. It limits the number of values, the depth and the copies for aliases, because the input comes
-//! from clients. The caller limits the size of the text.
+//! The reader refuses syntax that would silently drop a part of a value. For example, YAML reads `selector: !has(a)` as a tag with an empty
+//! value, and an empty selector matches everything.
+//!
+//! The input comes from clients, so the reader limits the number of values, the depth, and the memory for aliases. The caller limits the
+//! size of the text.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,7 +66,7 @@ pub fn documents(text: &str) -> Vec<Result<Node, YamlError>> {
     Reader::new(text, Tags::Standard).documents()
 }
 
-/// The same for a file that may belong to another program, which has tags of its own. Values with such tags are not reliable.
+/// Like `documents`, for a file that may belong to another program, which has tags of its own. Values with such tags are not reliable.
 pub fn documents_with_any_tags(text: &str) -> Vec<Result<Node, YamlError>> {
     Reader::new(text, Tags::Any).documents()
 }
@@ -89,7 +91,7 @@ pub fn deserialize<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, Node), YamlE
     let node = required_document(&text)?;
     let typed = serde_path_to_error::deserialize(node.to_text_value()).map_err(|failure| {
         let (line, message) = (node.line_of(&failure.path().to_string()), failure.inner().to_string());
-        // The message has the value, which can be a secret.
+        // Replace serde's message, because it quotes the value, which can be a secret.
         let cause = match message.rsplit_once(", expected ") {
             Some(("invalid type: null", _)) => "a value is missing",
             Some((_, "a sequence")) => "must be a list",
@@ -190,11 +192,13 @@ impl<'a> Reader<'a> {
                 format!("more than {NODES_MAX} values in one document; split it"),
             ));
         }
+
         let tag = self.check_tag(&event, span, key)?;
         let anchor = event.anchor_id();
         if anchor.is_some() {
             self.check_anchor(&event, span, key)?;
         }
+
         let tree = match event {
             _ if self.is_omitted(&event, span) => Tree::Empty,
             Event::Scalar(text, style, ..) => scalar(text.into_owned(), style, tag)
@@ -205,6 +209,7 @@ impl<'a> Reader<'a> {
             Event::MappingStart(style, ..) => self.map(style, key, depth)?,
             _ => return Err(YamlError::new(line, "expected a value")),
         };
+
         let node = Node { line, tree };
         if let Some(anchor) = anchor {
             self.charge_copy(measure(&node).bytes, line)?;
@@ -238,7 +243,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The parser reports an omitted value as a `~` that is not in the text.
+    /// Whether the event is an omitted value, as after `key:`. The parser reports one as a `~` that is not in the text.
     fn is_omitted(&self, event: &Event<'a>, span: Span) -> bool {
         event.scalar() == Some(("~", ScalarStyle::Plain)) && span.slice(self.text) != Some("~")
     }
@@ -261,16 +266,19 @@ impl<'a> Reader<'a> {
             if event == Event::MappingEnd {
                 break;
             }
+
             let key = self.node(event, span, parent, depth + 1)?;
             let name =
                 key_name(&key).map_err(|why| YamlError::new(key.line, advice::with_key(parent, why)))?;
+
             let is_plain = matches!(key.tree, Tree::Plain(_));
             let (event, span) = self.next()?;
             let mut value = Node { line: key.line, ..self.node(event, span, &name, depth + 1)? };
-            // In JSON, `null` cannot be a text.
+            // A quoted key within braces looks like JSON, in which an unquoted `null` is never meant as a text.
             if style == StructureStyle::Flow && !is_plain && value.is_null() {
                 value.tree = Tree::Null;
             }
+
             if is_plain && name == MERGE_KEY {
                 merged.extend(members_to_merge(value)?);
             } else if names.insert(name.clone()) {
@@ -285,6 +293,7 @@ impl<'a> Reader<'a> {
                 return Err(YamlError { line: key.line, message, is_duplicate_key: true });
             }
         }
+
         // The members of the mapping itself have priority, then those of the first merged one.
         members.extend(merged.into_iter().filter(|(name, _)| names.insert(name.clone())));
         Ok(Tree::Map(members))
@@ -300,12 +309,14 @@ impl<'a> Reader<'a> {
         Ok(self.anchors[&anchor].tree.clone())
     }
 
+    /// Takes the memory of a copy from the budget for anchors and aliases.
     fn charge_copy(&mut self, bytes: usize, line: usize) -> Result<(), YamlError> {
         let left = self.copied_bytes_left.checked_sub(bytes);
         self.copied_bytes_left = left.ok_or_else(|| YamlError::new(line, "the aliases expand too far"))?;
         Ok(())
     }
 
+    /// The error for a text that was meant as a value, but that YAML reads as `what`: a tag or an anchor.
     fn misread(&self, what: &str, start: Marker, key: &str) -> YamlError {
         let rest = start.byte_offset().and_then(|offset| self.text.get(offset..)).unwrap_or_default();
         let rest = rest.lines().next().unwrap_or_default();
@@ -317,6 +328,8 @@ impl<'a> Reader<'a> {
         if matches!(failure.kind(), ErrorKind::RecursionLimitExceeded) {
             return too_deep(line);
         }
+
+        // The advice needs the line with the error, and the lines before and after it.
         let offset = failure.marker().byte_offset().unwrap_or_default();
         let (before, rest) = self.text.split_at_checked(offset).unwrap_or_default();
         let (mut earlier, mut later) = (before.rsplit('\n'), rest.split('\n'));
@@ -327,6 +340,7 @@ impl<'a> Reader<'a> {
     }
 }
 
+/// Converts a scalar to the type of its tag. Without a tag, an unquoted value stays as it was typed.
 fn scalar(text: String, style: ScalarStyle, tag: Option<&str>) -> Result<Tree, String> {
     let typed = match (tag, style) {
         (None, ScalarStyle::Literal | ScalarStyle::Folded) if text.is_empty() => Some(Tree::Empty),

@@ -1,4 +1,4 @@
-//! Chooses how to write a string: plain, in single quotes, in double quotes, or as a block.
+//! Chooses how the YAML writer writes a string: plain, in single quotes, in double quotes, or as a block.
 //!
 //! The result is that of Go's YAML package, which Calico's tools use. It uses double quotes if a reader of YAML 1.1 or
 //! 1.2 would take the text for another type, and single quotes if a character has a special meaning.

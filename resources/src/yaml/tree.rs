@@ -1,4 +1,4 @@
-//! YAML values that know their line.
+//! The tree of a parsed YAML document. Each value has its line number, so that an error in a field can name the line in the file.
 
 use serde_json::{Number, Value};
 

@@ -1,5 +1,7 @@
-//! Finds the protected host behind a link-local address. Such an address is in no set of a selector, because it identifies the host only
-//! on its own link.
+//! Finds the protected host, which is a host with a HostEndpoint, behind a link-local address such as `fe80::1`.
+//!
+//! The evaluator needs the labels of that host to match selectors. The address sets of selectors do not contain link-local addresses,
+//! because such an address identifies a host only on its own link.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,7 +15,7 @@ use super::objects::Objects;
 #[derive(Default)]
 pub(crate) struct LinkLocalHosts {
     reported: Arc<ReportedAddresses>,
-    /// Each endpoint with all of its labels.
+    /// For each link-local address: the endpoints of the hosts that report it, each with all of its labels.
     by_address: BTreeMap<IpAddr, Vec<(HostEndpoint, Labels)>>,
 }
 

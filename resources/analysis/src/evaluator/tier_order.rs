@@ -1,4 +1,5 @@
-//! The tiers that the packets of an endpoint meet, for clients that draw them.
+//! Lists the tiers and policies that the packets of each endpoint meet, in the order of evaluation. The list is part of a host's exposure
+//! in the API, so that a client can draw it.
 
 use appliance_resources::packet::origin::Reference;
 use appliance_resources::packet::stage::{AtTheEnd, Stage};
@@ -35,7 +36,7 @@ pub struct TierOrder {
     pub denying_tier: Option<String>,
     /// The later tiers, to which only a Pass rule leads.
     pub after_pass: Vec<ListedTier>,
-    /// Whether the endpoint is observed, and so denies nothing.
+    /// Whether the endpoint is only observed: its policy is evaluated, but no packet is denied.
     pub is_observed: bool,
 }
 
@@ -45,14 +46,14 @@ pub struct TierOrder {
 pub struct ListedTier {
     /// Its name.
     pub name: String,
-    /// Its first policies that select the endpoint.
+    /// Its policies that select the endpoint, up to `LISTED_MAX`.
     pub policies: Vec<Reference>,
-    /// The number of the other policies.
+    /// How many further policies select the endpoint.
     pub more_policies: usize,
 }
 
 impl Evaluator {
-    /// The tiers of the first endpoints of the host.
+    /// The tiers of each endpoint of the host, for at most `LISTED_MAX` endpoints.
     pub(crate) fn endpoint_tiers(&self) -> Vec<EndpointTiers> {
         let tiers = |endpoint: &Endpoint| {
             let (ingress, egress): (&[Stage], &[Stage]) = match endpoint.key.kind {

@@ -1,4 +1,7 @@
-//! Between which interfaces a host forwards the connections for whose port it has no rule.
+//! Calculates between which interfaces a host forwards connections by default, that is, if no rule names their protocol or port.
+//!
+//! Each result is a `ForwardedPath`, such as "eth0 to docker0 is open for IPv4". A *side* is one interface with one IP version, and a
+//! *preview* is the exposure of a change that is not stored yet.
 
 use std::fmt;
 use std::ops::Not;
@@ -11,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::{Excerpts, Side, State, Way};
 
-/// A protocol for experiments (RFC 3692), which stands for all that no rule names.
+/// The protocol of the packets that are evaluated. It is reserved for experiments (RFC 3692), and stands for all that no rule names.
 pub(super) const UNNAMED_PROTOCOL: u8 = 253;
 
 /// The kinds of interfaces whose clients reach each other through the host: tunnels with several peers, and bridges, whose frames
@@ -45,10 +48,10 @@ pub struct Forwarding {
     pub is_closed: bool,
     /// The interfaces that lead to its containers and virtual machines.
     pub guest_bridges: Vec<String>,
-    /// Each pair of interfaces, in a preview and in the response about one host.
+    /// The result for each pair of interfaces. Only a preview and the response about a single host have it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub paths: Vec<ForwardedPath>,
-    /// In a preview: how its advice names the interfaces.
+    /// In a preview: the data with which suggested rules name the interfaces, such as `br-*` for Docker's generated bridges.
     #[serde(skip_serializing_if = "StableNames::is_empty")]
     pub stable_names: StableNames,
 }
@@ -68,7 +71,7 @@ pub struct ForwardedPath {
     pub ip_version: u8,
     /// Whether any such connection passes.
     pub is_open: bool,
-    /// Whether others do not.
+    /// Whether some of the connections pass and others do not.
     #[serde(skip_serializing_if = "Not::not")]
     pub partly: bool,
     /// In a preview: whether the change closes it for some or all clients.
@@ -77,7 +80,7 @@ pub struct ForwardedPath {
 }
 
 impl Forwarding {
-    /// The state without the paths.
+    /// Fills in the facts about the host. `add_paths` adds the paths.
     pub(super) fn new(State { network, evaluator, .. }: &State<'_>) -> Forwarding {
         let versions = [(4, network.forwards_ipv4), (6, network.forwards_ipv6)];
         Forwarding {
@@ -98,7 +101,7 @@ impl Forwarding {
         }
     }
 
-    /// `bridges` has the sides that lead only to themselves.
+    /// Adds a path for each pair of `sides`. The sides in `bridges` are paired only with themselves.
     pub(super) fn add_paths(
         &mut self,
         excerpts: &Excerpts<'_>,
@@ -114,7 +117,8 @@ impl Forwarding {
                 Vec::from_iter(sides.iter().filter(|side| side.family == family && !side.routed.is_empty()));
             let routes = self.ip_versions.contains(&family.version());
 
-            // A bridge needs no forwarding. Without the filter, it is an exception only if forwarding is closed.
+            // A bridge passes packets even if the kernel does not forward. If its packets bypass the rules, it is listed only as an
+            // exception to closed forwarding.
             let is_listed_bridge = |side: &Side<'_>| {
                 network
                     .filters_bridge(side.interface, family)
@@ -169,6 +173,7 @@ pub(super) fn open_container_networks(State { network, evaluator, .. }: &State<'
     open.map(|(_, net)| net).filter(|net| network.forwards(net.addr())).collect()
 }
 
+/// Whether the clients at this interface reach each other through the host.
 fn connects_its_clients(network: &HostNetwork, side: &Side<'_>) -> bool {
     let interface = network.interfaces.get(side.interface);
     interface.is_some_and(|interface| HUBS.contains(&interface.kind.as_str()))

@@ -1,4 +1,7 @@
-//! The services that follow from the inventory of a host, and the inventory of a host that tells only its services.
+//! Converts between a host's `Inventory`, which has its network and its listening sockets, and the list of its services.
+//!
+//! `services` derives the list from the sockets and the DNAT rules. `assumed` goes the other way, for a host that reports only its
+//! services.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -17,11 +20,12 @@ use crate::access::{Inventory, SERVICES_MAX, assumed_network};
 /// Upper limit for the published ports of a host. A service of Kubernetes has up to three in each IP version.
 const PUBLISHED_MAX: usize = 8_192;
 
-/// A documentation address for a container whose own is not known.
+/// Stands for the unknown address of a container. It is from a range that is reserved for documentation.
 const ASSUMED_TARGET: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 253));
 
 impl Inventory {
-    /// For a host that tells only its ports: each listens everywhere, and any client can arrive at each of these interfaces.
+    /// Makes up an inventory for a host that reports only its services. It assumes that each service listens on all addresses, and that any
+    /// client can arrive at each of the `interfaces`.
     pub(super) fn assumed(interfaces: BTreeMap<String, Vec<IpAddr>>, services: &[Service]) -> Inventory {
         let mut network = assumed_network(interfaces);
         let interfaces = vec![UNPOLICED.to_owned()];
@@ -42,6 +46,7 @@ impl Inventory {
 
     /// The services, sorted by port, without a statement about who reaches them.
     pub fn services(&self) -> Vec<Service> {
+        // The key is the port, the protocol, and the published address if the host does not have that address.
         let mut services: BTreeMap<(u16, u8, Option<IpNet>), Service> = BTreeMap::new();
         for listener in &self.listeners {
             let service = services.entry((listener.port, listener.protocol, None)).or_default();
@@ -54,6 +59,8 @@ impl Inventory {
                 .groups
                 .extend(joined.filter(|group| protocol_of_group(**group) == Some(listener.protocol)));
         }
+
+        // Add the ports that DNAT rules publish or redirect.
         let limit = services.len() + PUBLISHED_MAX;
         for published in self.network.published() {
             let key = (published.port, published.protocol, published.at);
@@ -68,6 +75,7 @@ impl Inventory {
                 service.redirected_to = Some(published.target_port);
             }
         }
+
         let complete = |((port, protocol, at), service): ((u16, u8, Option<IpNet>), Service)| Service {
             protocol,
             port,
@@ -79,6 +87,7 @@ impl Inventory {
     }
 }
 
+/// The DNAT rule that would explain a published or redirected service. `None` for other services.
 fn assumed_rule(service: &Service) -> Option<NatRule> {
     let mut conditions = vec![
         NatCondition::Local,

@@ -1,8 +1,10 @@
-//! What one host offers to the network: its rules, who reaches its services, and what it forwards.
+//! Calculates the *exposure* of one host: its rules, who can reach its services, and what it forwards. The types are released in the API.
 //!
-//! These are the released fields, which describe each socket. `reach` and `forwarding` read them from the cells of [`crate::access`].
-//! `rules` lists the rules, `ineffective` finds those without an effect, and `exemptions` the connections that need none. `host` puts
-//! the results together, and `drop_problems` adds what other programs drop.
+//! `inventory` lists the services, `reach` finds the clients of each, and `forwarding` finds the open paths between interfaces. The last
+//! two read the *cells* of [`crate::access`], which are groups of packets that all rules treat alike.
+//!
+//! `rules` lists the rules, `ineffective` finds those without an effect, and `exemptions` lists the connections that need no rule. `host`
+//! puts the results together, and `drop_problems` adds what other programs drop.
 
 mod drop_problems;
 mod exemptions;

@@ -1,4 +1,8 @@
-//! Chooses the cells that belong to a service. They say who reaches it, and whether a tunnel, a routing protocol or a DHCP server can send.
+//! Finds out who can reach each service of a host, and whether the policy lets a tunnel, a routing protocol, or a DHCP or TFTP server send.
+//!
+//! This file chooses the clients and the destinations that matter for a service. `Excerpts` then evaluates the *cells* between them, which
+//! are groups of packets that all rules treat alike. A *side* is one interface with one IP version, and *guests* are the containers and
+//! virtual machines of the host. A service with port 0 is a protocol without ports, such as OSPF.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -48,7 +52,9 @@ pub(super) fn ports(services: &[Service]) -> impl Iterator<Item = (u8, u16)> {
         .chain(of_tftp_clients)
 }
 
-/// Adds to each service what the policy means for it. Kubernetes has thousands of addresses with one port, which share their cells.
+/// Returns the services with their results: where each is open, where the change closes it, and whether it can send.
+///
+/// Consecutive services with the same port share their cells, because Kubernetes has thousands of addresses with one port.
 pub(super) fn examine(
     excerpts: &Excerpts<'_>,
     inventory: &Inventory,
@@ -100,7 +106,7 @@ fn examine_one(reach: &Reach<'_>) -> Service {
         }
     }
 
-    // Guests that have only a link-local IPv6 address connect with IPv4.
+    // Guests that have only a link-local IPv6 address connect with IPv4, so closing IPv6 alone does not affect them.
     let keeps_ipv4 =
         |side: &Side<'_>| open_on.iter().any(|open| open.interface == side.interface && open.ip_version == 4);
     closing.retain(|side| {
@@ -118,6 +124,7 @@ fn examine_one(reach: &Reach<'_>) -> Service {
     }
 }
 
+/// Sums up to whom a service is open. `None` if it is closed everywhere.
 fn audience(sides: &[Side<'_>], open_on: &[Opening]) -> Option<Audience> {
     let is_closed = |side: &Side<'_>| {
         !side.has_guests
@@ -157,12 +164,14 @@ impl Reach<'_> {
         (total, opening)
     }
 
+    /// What happens to the clients on this side that connect to the port of the service.
     fn port_at(&self, side: &Side<'_>) -> Summary {
         let is_served = |packet: &Packet| packet.translated_to.is_some() || self.is_received(side, packet);
         let mut destinations = self.destinations(side);
         let mut summary = self.arriving.between(side, &side.routed, &destinations, is_served);
 
-        // These clients can make a port open, but a rule for all others leaves it completely open.
+        // Clients without a route, such as link-local ones, count only if no other client passes. So they can make a port open, but they
+        // cannot make an open port "partly open".
         if !summary.some_pass {
             if side.family == Family::V6 {
                 destinations.extend(self.inventory.link_local.get(side.interface).copied().map(only));
@@ -173,8 +182,10 @@ impl Reach<'_> {
         summary
     }
 
-    /// A DNAT rule without a destination also translates the packets that neighbours send to addresses which the host does not have.
-    /// Only the rules for forwarding see those. The addresses of the targets stand for all such addresses.
+    /// Whether clients reach the service through an address that the host does not have.
+    ///
+    /// A DNAT rule without a destination also translates the packets that neighbours send to such addresses, and only the rules for
+    /// forwarding see those packets. The addresses of the DNAT targets serve as examples of such addresses.
     fn is_open_at_other_addresses(&self, side: &Side<'_>) -> bool {
         let Service { protocol, port, targets, forwarded_at, .. } = self.service;
         let network = &self.inventory.network;
@@ -196,6 +207,7 @@ impl Reach<'_> {
             .some_pass
     }
 
+    /// Whether a client with an arbitrary address in the internet reaches the port on this side.
     fn admits_stranger_at(&self, side: &Side<'_>) -> bool {
         let stranger = stranger(side.family);
         if self.service.port == 0
@@ -208,7 +220,8 @@ impl Reach<'_> {
         self.arriving.between(side, &[(stranger, stranger)], &self.destinations(side), is_served).some_pass
     }
 
-    /// A UDP socket for all addresses also gets the broadcasts of its neighbours, which a rule for an address of the host does not match.
+    /// What happens to the IPv4 broadcasts of the neighbours on this side. A UDP socket for all addresses gets them too, but a rule for an
+    /// address of the host does not match them.
     fn broadcasts_at(&self, side: &Side<'_>) -> Summary {
         let network = &self.inventory.network;
         let links = network.links().filter(|(name, _)| *name == side.interface);
@@ -223,7 +236,8 @@ impl Reach<'_> {
         self.arriving.between(side, &self.neighbours(side), &destinations, is_received)
     }
 
-    /// A DHCP client without an address sends from 0.0.0.0 or from a link-local address, and to all servers on its link.
+    /// What happens to the requests of DHCP clients that have no address yet. They send from 0.0.0.0 or from a link-local address, and to
+    /// all servers on their link.
     fn new_dhcp_clients_at(&self, side: &Side<'_>) -> Summary {
         let Some(client_port) = self.dhcp_client_port(side) else { return Summary::default() };
         let joined = self.inventory.groups.get(side.interface);
@@ -280,7 +294,8 @@ impl Reach<'_> {
         DHCP.iter().any(|dhcp| dhcp.family == side.family && dhcp.source == Some(port)).then_some(port)
     }
 
-    /// A member of a group depends on its packets, but peers can also send to the host's own addresses.
+    /// What happens to the incoming packets of a protocol without ports. This covers the packets to its multicast groups, on which a member
+    /// of a group depends, and those to the host's own addresses.
     fn protocol_at(&self, side: &Side<'_>) -> Summary {
         let groups = Vec::from_iter(self.groups(side).into_iter().map(only));
         let own = self.destinations(side);
@@ -294,7 +309,7 @@ impl Reach<'_> {
                 summary.add(self.arriving.between(side, &peers, destinations, is_served));
             }
 
-            // No cell tells the link-local address of a protected host from that of a stranger.
+            // The cells do not distinguish the link-local address of a protected host from other ones, so try each such host.
             if self.peers(listener, side) == [LINK_LOCAL] {
                 for host in self.excerpts.link_local_hosts_at(side.interface) {
                     summary.add(self.arriving.between(side, &only(host), &groups, is_served));
@@ -304,7 +319,7 @@ impl Reach<'_> {
         summary
     }
 
-    /// Whether the policy denies all packets of a sender to one of its peers or links.
+    /// Whether the service has a tunnel, or a socket for a protocol without ports, all of whose packets to its peers the policy denies.
     fn cannot_send(&self) -> bool {
         let is_denied = |listener: &&Listener| {
             let mut total = Summary::default();
@@ -316,7 +331,7 @@ impl Reach<'_> {
         self.listeners.iter().filter(|listener| listener.is_tunnel || listener.port == 0).any(is_denied)
     }
 
-    /// The peers of a tunnel over UDP are assumed to have the same port.
+    /// What happens to the packets that a listener sends on this side. The peers of a tunnel over UDP are assumed to use the same port.
     fn send(&self, listener: &Listener, side: &Side<'_>) -> Summary {
         let mut peers = self.peers(listener, side);
         if peers.is_empty() {
@@ -353,7 +368,7 @@ impl Reach<'_> {
         }
         nets.retain(|net| Family::of(net) == side.family && !net.addr().is_loopback());
 
-        // An address with a socket cannot stand for one without.
+        // One address is evaluated for its whole entry, so each address with a bound socket needs an entry of its own.
         let all = Ranges::new(nets.iter().map(range_of));
         let bound =
             all.and(&Ranges::of(self.service.addresses.iter().filter_map(|one| side.family.number(*one))));
@@ -417,7 +432,7 @@ impl Reach<'_> {
     }
 }
 
-/// The ranges for one address.
+/// A list of ranges that contains only this address.
 fn only(address: IpAddr) -> Vec<Range> {
     vec![range_of(&address.into())]
 }

@@ -1,4 +1,7 @@
-//! A port or protocol that a host uses, and to whom it is open.
+//! `Service`, the API's description of a port or protocol that a host uses, and of the clients to which it is open.
+//!
+//! `inventory` finds the services, and `reach` fills in who reaches them. *Guests* are the containers and virtual machines of the host. A
+//! *preview* shows the effect of a change that is not stored yet.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -15,7 +18,7 @@ use serde::{Deserialize, Serialize};
 pub struct Service {
     /// The protocol number.
     pub protocol: u8,
-    /// The port of the host, or 0.
+    /// The port of the host, or 0 for a protocol without ports.
     pub port: u16,
     /// The name of the process or tunnel, if it is known.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -35,7 +38,7 @@ pub struct Service {
     /// The address or network at which it is published, if the host does not have that. Only rules for forwarding apply.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub forwarded_at: Option<String>,
-    /// Whether that is probably the ClusterIP of a Kubernetes service, for which no advice is given.
+    /// Whether `forwarded_at` is probably the ClusterIP of a Kubernetes service, for which no advice is given.
     #[serde(skip_serializing_if = "Not::not")]
     pub is_cluster_ip: bool,
     /// The destinations after DNAT.
@@ -43,7 +46,7 @@ pub struct Service {
     pub targets: BTreeSet<SocketAddr>,
     /// Whether any client can connect.
     pub is_open: bool,
-    /// Whether the policy closes the port, but some packets do not meet the policy.
+    /// Whether the policy closes the port, but some packets reach it because they bypass the policy.
     #[serde(skip_serializing_if = "Not::not")]
     pub is_open_by_gap: bool,
     /// The summary of `open_on`. Both are missing for the host of an older node.
@@ -52,10 +55,11 @@ pub struct Service {
     /// Where clients can connect.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub open_on: Vec<Opening>,
-    /// In a preview: where the change closes it for some or all clients.
+    /// In a preview: the interfaces at which the change closes the service for some or all clients.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub closes_on: BTreeSet<String>,
-    /// For a tunnel, a DHCP or TFTP server, or a protocol without ports: whether the policy denies those of its packets that count as no reply.
+    /// For a tunnel, a DHCP or TFTP server, or a protocol without ports: whether the policy denies its outgoing packets. These need an
+    /// outgoing rule, because connection tracking does not see them as replies.
     #[serde(skip_serializing_if = "Not::not")]
     pub cannot_send: bool,
 }
@@ -87,7 +91,7 @@ pub struct Opening {
     /// Whether only some of its clients can connect, or only to some addresses of the service.
     #[serde(skip_serializing_if = "Not::not")]
     pub partly: bool,
-    /// Beside `partly`: whether a stranger in the internet can connect, so that the rules only keep some clients out.
+    /// Set only with `partly`: whether an arbitrary client in the internet can connect, so that the rules only keep some clients out.
     #[serde(skip_serializing_if = "Not::not")]
     pub admits_strangers: bool,
     /// Whether only broadcasts arrive, and no packet to an address of the host.

@@ -1,4 +1,6 @@
-//! A [`ForeignDrop`] as fields of a flow. All are strings, because version 0.5.0 refuses other unknown fields.
+//! Serializes a [`ForeignDrop`], the rule of another program that has dropped a flow, as fields in the JSON of that flow.
+//!
+//! All fields are strings, even the numeric `handle`, because version 0.5.0 refuses a flow with an unknown field of any other type.
 
 use std::sync::Arc;
 
@@ -8,7 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Fields {
-    /// Each foreign drop has this field. It is empty if the table is not known.
+    /// Present exactly if the flow has a foreign drop. It is empty if the table is not known.
     #[serde(skip_serializing_if = "Option::is_none")]
     table: Option<String>,
     #[serde(skip_serializing_if = "String::is_empty")]

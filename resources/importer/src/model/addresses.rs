@@ -1,9 +1,10 @@
-//! Addresses as other firewalls write them, and the networks that they treat in a special way.
+//! Parses addresses in the notations of other firewalls, such as `10.0.0.0/255.0.0.0`, and provides the loopback and multicast ranges.
 
 use appliance_resources::address::{Family, Range, Ranges};
 use ipnet::IpNet;
 
-/// Reads an address, `FIRST-LAST`, or a network with a prefix length or a mask. `None` also for one of the other family.
+/// Parses an address, a range `FIRST-LAST`, or a network with a prefix length or a mask. Returns `None` if the text is invalid, or is of
+/// the other IP version.
 pub(crate) fn parse(family: Family, text: &str) -> Option<Range> {
     if let Some((address, length)) = text.split_once('/') {
         let address = if address == "0" { family.unspecified() } else { address.parse().ok()? };

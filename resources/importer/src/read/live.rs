@@ -1,4 +1,4 @@
-//! Reads the rules that are in the kernel: those of iptables-nft, iptables-legacy and nftables.
+//! Reads the firewall to import from the running kernel: the rules of iptables-nft, iptables-legacy and nftables.
 
 use std::collections::BTreeSet;
 
@@ -31,8 +31,10 @@ pub fn read_live(system: &dyn System) -> Result<Firewall, String> {
     Ok(firewall)
 }
 
-/// The tables that packets can enter, and those of iptables. They are listed one by one, because our own table can be large, and
-/// because nft can fail at a table of iptables.
+/// The names of the tables to read: those with a base chain and those of iptables, but not our own.
+///
+/// The caller lists them one by one instead of the whole ruleset, because our own table can be large, and because nft can fail at a table
+/// of iptables.
 fn tables(system: &dyn System) -> Result<BTreeSet<String>, String> {
     let objects = nft::objects(&nft::run(system, &["--json", "list", "chains"])?)?;
 
@@ -46,6 +48,7 @@ fn tables(system: &dyn System) -> Result<BTreeSet<String>, String> {
     Ok(tables)
 }
 
+/// Adds the rules of iptables-legacy, if the kernel has any such table.
 fn read_legacy(system: &dyn System, family: Family, firewall: &mut Firewall) -> Result<(), String> {
     let names = Input::find(system, &[format!("/proc/net/{}_tables_names", family.select("ip", "ip6"))])?;
     if names.is_none_or(|names| names.text.is_empty()) {

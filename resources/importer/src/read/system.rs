@@ -1,4 +1,5 @@
-//! The files and programs that the readers use.
+//! The importer's access to the host. The caller implements `System`, through which the importer reads files and runs programs such as
+//! `nft`. An `Input` is the resulting text, together with its name for messages.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,7 +13,7 @@ pub const FILE_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// The host on which the import runs.
 pub trait System {
-    /// The content of a file. It may end after [`FILE_BYTES_MAX`] and one more byte.
+    /// The content of a file. An implementation may stop after [`FILE_BYTES_MAX`] + 1 bytes, which is enough to detect too large a file.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
 
     /// The paths in a folder. Empty if it does not exist.
@@ -33,7 +34,7 @@ impl Input {
         Input { path: name.into(), text: text.into() }
     }
 
-    /// The first of these files that exists.
+    /// Reads the first of these files that exists, and normalises its encoding and its line ends.
     pub(crate) fn find(system: &dyn System, paths: &[impl AsRef<Path>]) -> Result<Option<Input>, String> {
         for path in paths.iter().map(AsRef::as_ref) {
             let bytes = match system.read(path) {
@@ -44,6 +45,7 @@ impl Input {
             if bytes.len() > FILE_BYTES_MAX {
                 return Err(format!("{} has more than {FILE_BYTES_MAX} bytes", path.display()));
             }
+
             // Only a comment can have other characters than ASCII, and the tools accept any encoding there.
             let text = text::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned());
             let text = text.replace("\r\n", "\n").replace('\r', "\n").replace('\u{a0}', " ");
@@ -52,7 +54,7 @@ impl Input {
         Ok(None)
     }
 
-    /// `None` if the program is not installed.
+    /// Runs a program and returns its output. `None` if the program is not installed.
     pub(crate) fn of_program(
         system: &dyn System,
         program: &str,
@@ -72,16 +74,19 @@ impl Input {
             .map(|(text, number)| Origin { place: self.place(number), text: text.trim().to_owned() })
     }
 
+    /// `PATH:LINE`, for messages.
     pub(crate) fn place(&self, line: u32) -> String {
         format!("{}:{line}", self.path.display())
     }
 
+    /// Whether any line starts with one of these texts, after its indentation.
     pub(crate) fn has_line(&self, beginnings: &[&str]) -> bool {
         self.text
             .lines()
             .any(|line| beginnings.iter().any(|beginning| line.trim_start().starts_with(beginning)))
     }
 
+    /// The path of another file in the same folder.
     pub(crate) fn beside(&self, name: &str) -> PathBuf {
         self.path.with_file_name(name)
     }

@@ -1,4 +1,6 @@
-//! A line that the user pastes into a shell. Its comment is a separate value, because a terminal must not wrap a comment.
+//! One line of the commands that an import prints, for example to switch the other firewall off. The user pastes these lines into a shell.
+//!
+//! The comment is kept apart from the command, so that the printer can avoid wrapping it: the shell would run the wrapped part.
 
 use appliance_resources::Message;
 

@@ -1,4 +1,5 @@
-//! Finds the packets of a route that meet the conditions of a rule.
+//! Finds the packets that meet the conditions of an imported rule, among those of a `Route`. A *route* is the set of packets that one pass
+//! of the translation covers, such as all new incoming IPv4 connections.
 //!
 //! Some conditions select a part of the packets, as `--dport 80` does. Others hold for all of them or for none: `--ctstate NEW` holds for a
 //! whole route of new connections. A rate or an unknown match describes no set of packets, so it counts as true here, and the walk handles it.

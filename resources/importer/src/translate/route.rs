@@ -1,4 +1,5 @@
-//! The packets that one pass of the translation is about, such as all new incoming IPv4 connections, or those of one published port.
+//! The importer translates a firewall in several passes, and a *route* is the set of packets that one pass covers. Examples are all new
+//! incoming IPv4 connections, or the connections to one published port. The term has nothing to do with the routing table.
 
 use std::collections::BTreeMap;
 
@@ -15,12 +16,13 @@ pub(super) struct Route<'a> {
     pub(super) host: &'a Host,
     pub(super) family: Family,
     pub(super) direction: Direction,
+    /// The state of the connection, as connection tracking sees it.
     pub(super) phase: Phase,
     /// The packets as they arrive.
     pub(super) packets: Packets,
-    /// The fields that DNAT has given one value. The decisions are about the values before it.
+    /// The fields that DNAT has rewritten, each with its new value. The resulting decisions still describe the packets before DNAT.
     pub(super) translated: BTreeMap<Field, u128>,
-    /// The program that has written that DNAT rule.
+    /// The program that has written the DNAT rule, such as Docker.
     pub(super) publisher: Option<&'static str>,
 }
 

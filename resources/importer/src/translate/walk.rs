@@ -1,4 +1,5 @@
-//! Flattens a base chain and the chains that it calls into one list of decisions, because our rules can neither jump nor return.
+//! Flattens a base chain of an imported firewall, with the chains that it calls, into one list of *decisions*, because our rules can
+//! neither jump nor return. A decision is a set of packets with a verdict. Each run covers the packets of one `Route`.
 //!
 //! ```text
 //! -A INPUT -p tcp --dport 80 -j web

@@ -1,7 +1,8 @@
-//! The options of one rule over time.
+//! Divides the life of a rule into *periods*, each with its own options and its own end.
 //!
-//! A command with `--for` leaves the earlier state when it ends, also on a host without a quorum. So the policy has its rules once
-//! for each period, in the order of their ends, and the first rule that has not ended decides.
+//! For example, `allow 22/tcp --limit 6/30s --for 1h` gives an existing permanent rule two periods: one hour with the limit, and the time
+//! after it without. The earlier state must return even on a host without a quorum, where nothing can be written. So the policy has a copy
+//! of its rules for each period, in the order of their ends, and the first rule that has not ended decides.
 
 use appliance_resources::command::RuleSpec;
 use appliance_resources::command_result::ResultPeriod;
@@ -13,13 +14,13 @@ use appliance_resources::{AnyResource, Rule};
 use crate::plan::lasts;
 use crate::rule_command::flag_words;
 
-/// An Allow with a limit comes before those without an order.
+/// The `order` of a policy with a limit. It puts the policy before those without an order, which would allow without a limit.
 const LIMIT_ORDER: f64 = 1_000_000.0;
 
-/// The order of a policy that outlasts its limit is this number minus the end of the limit.
+/// If a policy lasts longer than its limit, its `order` is this number minus the end of the limit. So a later end comes first.
 const ENDING_LIMIT_ORDER: f64 = 1e12;
 
-/// The option of a rule.
+/// The options of a rule that exclude each other: none, `--limit` or `--reject`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RuleOption {
     Plain,
@@ -42,6 +43,7 @@ impl RuleOption {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Options {
     pub(crate) option: RuleOption,
+    /// Whether the forwarded connections of the rule also pass the FORWARD policy of Docker.
     pub(crate) past_docker: bool,
 }
 
@@ -64,7 +66,7 @@ impl Options {
     }
 }
 
-/// The options that a command names. `None` leaves that of an existing rule.
+/// The options that a command sets explicitly. A field that is `None` keeps the value of the existing rule.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct NamedOptions {
     pub(crate) option: Option<RuleOption>,
@@ -84,7 +86,7 @@ impl NamedOptions {
     }
 }
 
-/// A period begins at the end of the one before it.
+/// A time in which a rule has the same options. It begins at the end of the period before it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Period {
     options: Options,
@@ -96,7 +98,7 @@ struct Period {
 pub(crate) struct Periods(Vec<Period>);
 
 impl Periods {
-    /// Reads them from a policy.
+    /// Reads the periods from the rules of a policy.
     pub(crate) fn of(policy: &AnyResource) -> Periods {
         let mut periods: Vec<Period> = Vec::new();
         for rule in policy.rules() {
@@ -114,6 +116,7 @@ impl Periods {
 
     /// Makes the rule last at least until `end`. The named options replace the existing ones until then.
     pub(crate) fn set(&mut self, named: NamedOptions, end: Option<Time>) {
+        // First make sure that one period ends exactly at `end`, by splitting a period or by adding one.
         match self.0.iter().position(|period| lasts(period.end, end)) {
             Some(position) if self.0[position].end == end => {}
             Some(position) => self.0.insert(position, Period { end, ..self.0[position] }),
@@ -160,6 +163,7 @@ impl Periods {
         self.0.first().map(|period| (period.options, period.end))
     }
 
+    /// Merges consecutive periods that have the same options.
     fn join_equal(&mut self) {
         let same_options = self.0.chunk_by(|one, next| one.options == next.options);
         self.0 = same_options.filter_map(<[Period]>::last).copied().collect();
@@ -193,8 +197,10 @@ impl Periods {
         })
     }
 
-    /// The order of the policy. Without a quorum, the policy keeps it after the end of its limit. Its rules without a limit must
-    /// then come after all limits that last longer.
+    /// The `order` of the policy, or `None` if no period has a limit.
+    ///
+    /// Without a quorum, the policy keeps this order after its limit has ended. Its rules without a limit must then come after all limits
+    /// that last longer.
     pub(crate) fn order(&self) -> Option<f64> {
         let limit = self.0.iter().rfind(|period| matches!(period.options.option, RuleOption::Limit(_)))?;
         match limit.end {
@@ -203,6 +209,7 @@ impl Periods {
         }
     }
 
+    /// The periods as the response to a command lists them.
     pub(crate) fn for_result(&self) -> Vec<ResultPeriod> {
         let period = |options: RuleOptions| ResultPeriod {
             option: RuleOptions { expires: None, ..options }.to_string(),
@@ -219,15 +226,18 @@ pub fn next_end(object: &AnyResource) -> Option<Time> {
     if is_temporary { object.expiries().min() } else { None }
 }
 
-/// Such an object without the periods that have ended. `None` if nothing is left of it.
+/// What is left of a command's policy after the periods that have ended are removed. `None` if nothing is left, and for other kinds.
 pub fn remainder(object: AnyResource, now: Time) -> Option<AnyResource> {
     let mut periods = Periods::of(&object);
     let AnyResource::GlobalNetworkPolicy(mut policy) = object else { return None };
     let spec = &mut policy.spec;
+
+    // An order that does not follow from the periods stays as it is.
     if spec.order == periods.order() {
         periods.remove_ended(now);
         spec.order = periods.order();
     }
+
     for rules in [&mut spec.ingress, &mut spec.egress] {
         rules.retain(|rule| rule.options().expires.is_none_or(|end| now < end));
     }

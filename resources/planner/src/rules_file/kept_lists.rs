@@ -1,6 +1,7 @@
-//! The warnings about lists that stay in force after a `sync`, although no line gives their content.
+//! Warns about the address lists that stay in force after a `sync`, although no line of the rules file gives their content.
 //!
-//! The store does not record whether a list has come from a line or from a command, so each `sync` names all of them.
+//! `sync` makes the cluster equal to a rules file. The store does not record whether a list has come from that file or from a separate
+//! command, so every `sync` warns about all such lists.
 
 use appliance_resources::Message;
 use std::collections::BTreeSet;
@@ -11,10 +12,10 @@ use crate::peers::list_name;
 use crate::rule::id::uses_list;
 use crate::text::{command, first_names};
 
-/// Lists that one warning names.
+/// Upper limit for the lists that one warning names.
 const LISTS_MAX: usize = 20;
 
-/// `after` is the state after the plan.
+/// One warning for the lists that stay blocked, and one for those that rules still use. `after` is the state after the `sync`.
 pub(super) fn warnings(file: &RulesFile, after: &State<'_>) -> Vec<Message> {
     let in_rules = lists_in_rules(after);
     let mut blocked = Vec::new();

@@ -1,8 +1,9 @@
-//! The rules file: the protection, the permanent rules and blocks, and the sources of lists of a cluster, one command a line.
+//! The *rules file*, which describes a cluster with one command per line: its protected hosts, its permanent rules and blocks, and the
+//! sources of its address lists. The command `export` writes such a file, and `sync` makes the cluster equal to it.
 //!
-//! [`state`] sorts the stored objects into those that the file has and the others. [`export`] prints them. [`RulesFile`] has the parsed
-//! lines, and [`sync`] plans the change from the state to them. Its difference is that between the exports before and after the change.
-//! [`kept_lists`] names the lists that it leaves in force.
+//! [`state`] sorts the stored objects into those that a file describes and the others, and [`export`] prints them. [`RulesFile`] has the
+//! parsed lines, and [`sync`] plans the change from the stored objects to those lines. The difference that it shows is the one between the
+//! exports before and after the change. [`kept_lists`] warns about the lists that stay in force without a line.
 
 pub(crate) mod export;
 mod file;
