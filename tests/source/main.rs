@@ -5,6 +5,7 @@ mod docs;
 mod failures;
 mod imports;
 mod json_fields;
+mod released;
 mod requests;
 mod tidy;
 mod units;
