@@ -224,7 +224,10 @@ impl Cluster {
             trial_expiry::expire(registry, &author::node("n1", ""), &trial).await.expect("the trial ends");
         }
         if cleans_up {
-            expiry::ExpiryIndex::default().remove_expired(registry, "n1", self.now.into()).await.expect("a write");
+            expiry::ExpiryIndex::default()
+                .remove_expired(registry, "n1", self.now.into())
+                .await
+                .expect("a write");
         }
     }
 

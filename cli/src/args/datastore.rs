@@ -51,12 +51,12 @@ pub(crate) enum Migrate {
         appliance datastore migrate import -f calico/\n\n\
         An export of calicoctl has no Profiles and no WorkloadEndpoints; add them with `calicoctl get`. Existing objects with\n\
         the same names are replaced.")]
-    Import(Import),
+    Import(MigrateImport),
 }
 
 /// `datastore migrate import`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Import {
+pub(crate) struct MigrateImport {
     #[command(flatten)]
     pub(crate) input: Input,
     /// Let the node check the data without storing it

@@ -25,7 +25,7 @@ use clap::Subcommand;
 
 use crate::console::logging;
 
-pub(crate) use datastore::{CheckFelix, Datastore, Import, Migrate};
+pub(crate) use datastore::{CheckFelix, Datastore, Migrate, MigrateImport};
 pub(crate) use history::{Blame, Diff, History, RestoreFlags, Rollback, Undo};
 pub(crate) use read::{Describe, Explain, Get, Test, TestFormat, Trace};
 pub(crate) use write::{
@@ -368,7 +368,7 @@ pub(crate) enum Command {
         workload is its node, and its endpoint ID is its name. The state is the last one that the node reported: active,\n\
         inactive, error or unknown."
     )]
-    Endpoint(Endpoint),
+    Endpoint(EndpointArgs),
     /// Show the state of the cluster and its members, with advice
     #[command(subcommand)]
     Cluster(cluster::Cluster),
@@ -418,7 +418,7 @@ pub(crate) enum Command {
 }
 
 #[derive(Debug, Default, clap::Args)]
-pub(crate) struct Endpoint {
+pub(crate) struct EndpointArgs {
     /// `show`, or an endpoint ID followed by `profile append|remove|set|show` and profiles
     #[arg(value_name = "COMMAND")]
     pub(crate) words: Vec<String>,

@@ -91,7 +91,7 @@ pub(crate) async fn run(args: &Patch, env: &mut Environment) -> Result<ExitStatu
 async fn replacement(
     client: &Client,
     target: &ResourceKey,
-    change: writer::Change<'_>,
+    change: writer::Edit<'_>,
 ) -> Result<Change, CommandError> {
     let stored = match client.get(&object_path(target)).await {
         Ok(stored) => stored,

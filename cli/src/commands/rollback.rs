@@ -11,7 +11,7 @@ use crate::args::trial::TrialFlags;
 use crate::args::{RestoreFlags, Rollback, Undo, WriteFlags};
 use crate::change_number::ChangeNumber;
 use crate::client::Client;
-use crate::commands::firewall::send::{Command, if_given};
+use crate::commands::firewall::send::{PendingCommand, if_given};
 use crate::commands::kind;
 use crate::commands::past::{self, Revisions, Subject};
 use crate::console::printout::Printout;
@@ -145,7 +145,7 @@ async fn restore(
     // Send a reason, because an older node does not know that the change is a rollback.
     env.default_reason(rollback::reason(revision, undo));
     let spec = CommandSpec { rollback: Some(spec), show_objects: flags.impact, ..CommandSpec::default() };
-    let mut command = Command::new(env, spec)?;
+    let mut command = PendingCommand::new(env, spec)?;
     let plan = command.plan(env, false).await;
     let report = |env: &mut Environment, status: &CommandStatus| {
         if status.changed != Some(true) {

@@ -21,11 +21,11 @@ use crate::output::first_names;
 /// `OpenEnum`, and `Deref` gives access to all others.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub(crate) struct Report {
+pub(crate) struct NodeReport {
     #[serde(skip)]
     pub(crate) node: String,
     pub(crate) state: OpenEnum<EnforcementState>,
-    pub(crate) endpoints: Vec<Entry>,
+    pub(crate) endpoints: Vec<EndpointEntry>,
     pub(crate) trial: Option<WithOpenState<TrialReport, TrialState>>,
     #[serde(flatten)]
     pub(super) rest: NodeReportStatus,
@@ -41,17 +41,17 @@ pub(crate) struct WithOpenState<Part, State> {
 }
 
 /// What a node reports about an endpoint.
-pub(crate) type Entry = WithOpenState<EndpointReport, EndpointState>;
+pub(crate) type EndpointEntry = WithOpenState<EndpointReport, EndpointState>;
 
-impl Report {
+impl NodeReport {
     /// Reads a NodeReport. An unreadable status has no state, so the node does not count as enforcing.
-    pub(crate) fn read(report: &Value) -> Report {
-        let status = Report::deserialize(&report["status"]).unwrap_or_default();
-        Report { node: object::name(report).to_string(), ..status }
+    pub(crate) fn read(report: &Value) -> NodeReport {
+        let status = NodeReport::deserialize(&report["status"]).unwrap_or_default();
+        NodeReport { node: object::name(report).to_string(), ..status }
     }
 
-    pub(crate) fn read_list(list: &Value) -> Vec<Report> {
-        object::items(list).iter().map(Report::read).collect()
+    pub(crate) fn read_list(list: &Value) -> Vec<NodeReport> {
+        object::items(list).iter().map(NodeReport::read).collect()
     }
 
     /// Whether the node does not support the feature level of the cluster. Such a node refuses the ClusterInformation, also in earlier
@@ -61,7 +61,7 @@ impl Report {
     }
 }
 
-impl Deref for Report {
+impl Deref for NodeReport {
     type Target = NodeReportStatus;
 
     fn deref(&self) -> &NodeReportStatus {
@@ -77,7 +77,7 @@ impl<Part, State> Deref for WithOpenState<Part, State> {
     }
 }
 
-impl Entry {
+impl EndpointEntry {
     pub(crate) fn id(&self) -> String {
         object_id(&self.kind, self.namespace.as_deref(), &self.name)
     }
@@ -167,7 +167,7 @@ pub(crate) fn lines(found: &[NotEnforced], status: &ClusterStatus) -> Vec<Messag
 }
 
 /// The endpoints in the state `error`, and the objects that a node refused. Each object is listed once for each node.
-pub(crate) fn not_enforced(reports: &[Report]) -> Vec<NotEnforced> {
+pub(crate) fn not_enforced(reports: &[NodeReport]) -> Vec<NotEnforced> {
     let mut found = Vec::new();
     for report in reports {
         let failed = report.endpoints.iter().filter(|endpoint| endpoint.state == EndpointState::Error);
@@ -213,7 +213,7 @@ pub(crate) fn unreported_endpoints(
 }
 
 /// The sentence about the open interfaces of a protected host, if it has any.
-pub(crate) fn uncovered(report: &Report) -> Option<String> {
+pub(crate) fn uncovered(report: &NodeReport) -> Option<String> {
     let describe = |open: &UncoveredInterface| format!("{} ({})", open.name, open.addresses.join(", "));
     let open = report.uncovered.iter().map(describe).collect::<Vec<_>>().join(", ");
     (!open.is_empty())
@@ -226,14 +226,14 @@ pub(crate) fn node_of(endpoint: &Value) -> &str {
 
 /// Whether a node does not enforce everything, or is not connected.
 pub(crate) fn has_problem(report: &Value) -> bool {
-    let report = Report::read(report);
+    let report = NodeReport::read(report);
     report.state != EnforcementState::Enforcing
         || report.disconnected.is_some()
         || !not_enforced(&[report]).is_empty()
 }
 
 /// Whether a node reports this endpoint as its own.
-pub(crate) fn has_endpoint(reports: &[Report], object: &str) -> bool {
+pub(crate) fn has_endpoint(reports: &[NodeReport], object: &str) -> bool {
     reports.iter().flat_map(|report| &report.endpoints).any(|endpoint| endpoint.id() == object)
 }
 
@@ -247,7 +247,7 @@ mod tests {
     fn report_of_a_newer_node_is_read() {
         let part = json!({"name": "a", "state": "Paused", "new": 1});
         let status = json!({"state": "Paused", "revision": 7, "endpoints": [part], "trial": part});
-        let report = Report::read(&json!({"status": status}));
+        let report = NodeReport::read(&json!({"status": status}));
 
         assert_eq!((report.state.to_string().as_str(), report.revision), ("Paused", 7));
         assert_eq!(report.endpoints[0].state.to_string(), "Paused");
@@ -282,7 +282,7 @@ mod tests {
                 {"kind": "HostEndpoint", "name": "c", "reason": "refused"},
                 {"kind": "Profile", "name": "p", "reason": "it does not exist"}]}});
         let lines: Vec<String> =
-            not_enforced(&[Report::read(&report)]).iter().map(NotEnforced::to_string).collect();
+            not_enforced(&[NodeReport::read(&report)]).iter().map(NotEnforced::to_string).collect();
         assert_eq!(
             lines,
             [

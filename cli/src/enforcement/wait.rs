@@ -18,7 +18,7 @@ use crate::args::WriteFlags;
 use crate::client::Client;
 use crate::client::api_path::{collection_of, collection_path, object_path, with_query};
 use crate::console::outcome::WayBack;
-use crate::enforcement::node_reports::{NotEnforced, Report, has_endpoint, node_of, not_enforced};
+use crate::enforcement::node_reports::{NodeReport, NotEnforced, has_endpoint, node_of, not_enforced};
 use crate::enforcement::tick;
 use crate::error::ClientError;
 use crate::exit::CommandError;
@@ -90,7 +90,7 @@ async fn wait(
         // The list of Nodes would be wrong here, because it still contains removed members.
         let status = cluster_status::read(&client.get(path::STATUS).await?)?;
         let reports = client.get(&collection_path(Kind::NodeReport, None)).await?;
-        let reports = &Report::read_list(&reports);
+        let reports = &NodeReport::read_list(&reports);
         let unaffected = unaffected(client, &status.members, reports, revision).await;
         match progress(&status.members, reports, &unaffected, revision) {
             Progress::Enforced => {
@@ -135,7 +135,7 @@ async fn wait(
 }
 
 /// The name of a member for the progress line, with a remark if it is not connected.
-fn awaited(name: &str, reports: &[Report]) -> String {
+fn awaited(name: &str, reports: &[NodeReport]) -> String {
     let is_connected = reports.iter().any(|report| report.node == name && report.disconnected.is_none());
     if is_connected { name.to_owned() } else { format!("{name} (not answering)") }
 }
@@ -145,7 +145,7 @@ fn awaited(name: &str, reports: &[Report]) -> String {
 async fn unaffected<'a>(
     client: &Client,
     members: &'a [MemberStatus],
-    reports: &[Report],
+    reports: &[NodeReport],
     revision: u64,
 ) -> BTreeSet<&'a str> {
     let mut silent = BTreeSet::from_iter(members.iter().map(|member| member.name.as_str()));
@@ -173,7 +173,7 @@ fn with_reasons(members: &[Behind]) -> String {
 async fn check_written(
     client: &Client,
     written: &[ResourceKey],
-    reports: &[Report],
+    reports: &[NodeReport],
     unaffected: &BTreeSet<&str>,
 ) -> Result<(), CommandError> {
     let not_enforced = not_enforced(reports);
@@ -195,7 +195,7 @@ async fn check_written(
 
 /// Fails if a rule of the command needs a module that a kernel lacks. This asks the node, because only the node knows which objects a
 /// command such as `allow` has written.
-async fn check_modules(client: &Client, reports: &[Report]) -> Result<(), CommandError> {
+async fn check_modules(client: &Client, reports: &[NodeReport]) -> Result<(), CommandError> {
     if reports.iter().all(|report| report.missing_modules.is_empty()) {
         return Ok(());
     }
@@ -242,7 +242,7 @@ pub(crate) async fn deletion_revision(
 /// Decides from the reports whether all members enforce `revision`, and gives a reason for each member that does not.
 fn progress(
     members: &[MemberStatus],
-    reports: &[Report],
+    reports: &[NodeReport],
     unaffected: &BTreeSet<&str>,
     revision: u64,
 ) -> Progress {
@@ -260,14 +260,14 @@ fn progress(
         let reached = report.map_or(0, |report| report.revision);
 
         let reason = match report {
-            Some(Report { state: Known(Disabled | Disarmed), .. }) => {
+            Some(NodeReport { state: Known(Disabled | Disarmed), .. }) => {
                 blocked.push((name.clone(), state.to_owned()));
                 continue;
             }
             _ if contested.contains(id) => {
                 "two machines claim to be this host; see `appliance cluster check`".to_owned()
             }
-            Some(Report { state: Known(Enforcing), .. }) if reached >= revision => continue,
+            Some(NodeReport { state: Known(Enforcing), .. }) if reached >= revision => continue,
             _ if unaffected.contains(name.as_str()) => continue,
             Some(report) if report.disconnected.is_some() => format!("not connected, at revision {reached}"),
             Some(report) if report.is_too_old() => {
@@ -297,11 +297,13 @@ mod tests {
 
     use super::*;
 
-    fn report(name: &str, state: &str, revision: u64) -> Report {
-        Report::read(&json!({"metadata": {"name": name}, "status": {"state": state, "revision": revision}}))
+    fn report(name: &str, state: &str, revision: u64) -> NodeReport {
+        NodeReport::read(
+            &json!({"metadata": {"name": name}, "status": {"state": state, "revision": revision}}),
+        )
     }
 
-    fn check(reports: &[Report], revision: u64) -> Progress {
+    fn check(reports: &[NodeReport], revision: u64) -> Progress {
         let member = |name: &str| MemberStatus {
             id: format!("id-{name}"),
             name: name.to_owned(),

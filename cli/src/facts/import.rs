@@ -3,7 +3,7 @@
 use appliance_importer::ShellLine;
 use appliance_resources::Message;
 
-pub(crate) enum Section {
+pub(crate) enum ImportSection {
     /// An empty line after the output of the change.
     Gap,
     Sentence(Message),

@@ -3,16 +3,16 @@
 use appliance_resources::Message;
 use appliance_resources::text::printable;
 
-use crate::facts::import::{Item, Section};
+use crate::facts::import::{ImportSection, Item};
 
-pub(crate) fn render(sections: &[Section]) -> Message {
+pub(crate) fn render(sections: &[ImportSection]) -> Message {
     let mut text = Message::default();
     for section in sections {
         match section {
-            Section::Gap => {}
-            Section::Sentence(sentence) => text += sentence,
-            Section::List(_, items) if items.is_empty() => continue,
-            Section::List(heading, items) => {
+            ImportSection::Gap => {}
+            ImportSection::Sentence(sentence) => text += sentence,
+            ImportSection::List(_, items) if items.is_empty() => continue,
+            ImportSection::List(heading, items) => {
                 text += format!("{heading}\n");
                 items.iter().for_each(|item| text += line(item));
             }

@@ -4,16 +4,16 @@ use appliance_importer::ShellLine;
 
 use super::page::{INDENT, Page, Span};
 use super::screen::{Screen, Tone};
-use crate::facts::import::{Item, Section};
+use crate::facts::import::{ImportSection, Item};
 
-pub(crate) fn render(screen: Screen, sections: &[Section]) -> Page {
+pub(crate) fn render(screen: Screen, sections: &[ImportSection]) -> Page {
     let mut page = Page::new(screen);
     for section in sections {
         match section {
-            Section::Gap => page.separate(),
-            Section::Sentence(sentence) => page.message(0, sentence, Tone::Plain),
-            Section::List(_, items) if items.is_empty() => {}
-            Section::List(heading, items) => {
+            ImportSection::Gap => page.separate(),
+            ImportSection::Sentence(sentence) => page.message(0, sentence, Tone::Plain),
+            ImportSection::List(_, items) if items.is_empty() => {}
+            ImportSection::List(heading, items) => {
                 page.message(0, heading, Tone::Strong);
                 items.iter().for_each(|item| add_item(&mut page, item));
                 page.separate();
@@ -44,7 +44,7 @@ mod tests {
 
     #[track_caller]
     fn check(line: ShellLine, expected: &str) {
-        let sections = [Section::List("Steps:", vec![Item::Shell(line)])];
+        let sections = [ImportSection::List("Steps:", vec![Item::Shell(line)])];
         let shown = render(Screen { width: 40, ..Screen::PLAIN }, &sections).finish();
 
         assert_eq!(shown, format!("Steps:\n  {expected}\n\n"));

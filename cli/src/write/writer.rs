@@ -68,7 +68,7 @@ impl WriteError {
 }
 
 /// Computes the new object from the stored one. It is called again if another client changed the object meanwhile.
-pub(crate) type Change<'a> = &'a (dyn Fn(&Value) -> Result<Value, String> + Sync);
+pub(crate) type Edit<'a> = &'a (dyn Fn(&Value) -> Result<Value, String> + Sync);
 
 /// Writes objects, or lets the node check them in a dry run.
 pub(crate) struct Writer<'a> {
@@ -138,7 +138,7 @@ impl<'a> Writer<'a> {
         &self,
         verb: &str,
         target: &ResourceKey,
-        change: Change<'_>,
+        change: Edit<'_>,
     ) -> Result<Written, WriteError> {
         self.compare_and_swap(verb, target, None, None, change).await
     }
@@ -150,7 +150,7 @@ impl<'a> Writer<'a> {
         target: &ResourceKey,
         required: Option<&str>,
         mut stored: Option<Value>,
-        change: Change<'_>,
+        change: Edit<'_>,
     ) -> Result<Written, WriteError> {
         for attempt in 1..=UPDATE_ATTEMPTS_MAX {
             let before = match stored.take() {

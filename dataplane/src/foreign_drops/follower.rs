@@ -10,7 +10,7 @@ use appliance_resources::packet::live_trace::Flow;
 use crate::foreign_drops::rules::{BEFORE, ENTERED, LEFT, START, TRANSLATED};
 use crate::foreign_drops::span::Span;
 use crate::nft::netlink::other_rules::Place;
-use crate::nft::netlink::trace::{Outcome, TraceEvent};
+use crate::nft::netlink::trace::{TraceEvent, TracedVerdict};
 
 /// Upper limit for the packets that have not ended, and for those that one batch returns. Another program may trace all packets.
 const PACKETS_MAX: usize = 1_024;
@@ -103,16 +103,16 @@ impl PacketFollower {
         path.leaving = event.leaving.or(path.leaving);
 
         match (role, &event.outcome) {
-            (Some((span, START)), Outcome::Accept) => path.enter(span),
-            (Some((span, ENTERED)), Outcome::Accept) if path.may_be_chosen() => path.enter(span),
-            (Some((_, LEFT)), Outcome::Accept) => path.has_left = true,
-            (_, Outcome::Drop) if !is_own => {
+            (Some((span, START)), TracedVerdict::Accept) => path.enter(span),
+            (Some((span, ENTERED)), TracedVerdict::Accept) if path.may_be_chosen() => path.enter(span),
+            (Some((_, LEFT)), TracedVerdict::Accept) => path.has_left = true,
+            (_, TracedVerdict::Drop) if !is_own => {
                 path.follow_jumps(event);
                 path.dropped_by = Some(place(event));
                 self.finish(event.id);
             }
             // The packet is of no interest if it opens no connection, if our table drops it, or if a program decides about it.
-            (Some((_, BEFORE)), Outcome::Accept) | (_, Outcome::Drop | Outcome::Taken) => {
+            (Some((_, BEFORE)), TracedVerdict::Accept) | (_, TracedVerdict::Drop | TracedVerdict::Taken) => {
                 self.open.remove(&event.id);
             }
             _ if !is_own => path.follow_jumps(event),
@@ -152,8 +152,8 @@ impl Path {
             self.jumps.truncate(returned_to);
         }
         match event.outcome {
-            Outcome::Enter(_) => self.jumps.push(place(event)),
-            Outcome::Accept => self.jumps.clear(),
+            TracedVerdict::Enter(_) => self.jumps.push(place(event)),
+            TracedVerdict::Accept => self.jumps.clear(),
             _ => {}
         }
     }
@@ -174,7 +174,7 @@ mod tests {
         Span::around(Hook::filter(HookPoint::Input, 0))
     }
 
-    fn event(table: &str, chain: &str, outcome: Outcome) -> TraceEvent {
+    fn event(table: &str, chain: &str, outcome: TracedVerdict) -> TraceEvent {
         TraceEvent {
             id: 1,
             family: INET,
@@ -189,7 +189,7 @@ mod tests {
     }
 
     fn accepted_in(purpose: &str) -> TraceEvent {
-        event("own", &span().chain(purpose), Outcome::Accept)
+        event("own", &span().chain(purpose), TracedVerdict::Accept)
     }
 
     fn follow(events: &[TraceEvent], has_lost: bool) -> Vec<Path> {
@@ -204,13 +204,13 @@ mod tests {
         assert_eq!(follow(&[accepted_in(START)], false).len(), 1);
 
         assert!(follow(&[accepted_in(START)], true).is_empty());
-        assert!(follow(&[accepted_in(START), event("other", "in", Outcome::Taken)], false).is_empty());
-        assert!(follow(&[accepted_in(START), event("own", "denied", Outcome::Drop)], false).is_empty());
+        assert!(follow(&[accepted_in(START), event("other", "in", TracedVerdict::Taken)], false).is_empty());
+        assert!(follow(&[accepted_in(START), event("own", "denied", TracedVerdict::Drop)], false).is_empty());
     }
 
     #[test]
     fn drop_of_a_later_packet_with_the_same_id_does_not_count() {
-        let drop = event("other", "in", Outcome::Drop);
+        let drop = event("other", "in", TracedVerdict::Drop);
         let paths = follow(&[accepted_in(START), accepted_in(LEFT), accepted_in(BEFORE), drop], false);
 
         assert!(matches!(paths[..], [Path { has_left: true, dropped_by: None, .. }]));
@@ -219,8 +219,9 @@ mod tests {
     #[test]
     fn jump_that_has_returned_has_not_led_to_the_drop() {
         for (dropping, jumps) in [("bans", 1), ("in", 0)] {
-            let jump = event("other", "in", Outcome::Enter("bans".to_owned()));
-            let paths = follow(&[accepted_in(START), jump, event("other", dropping, Outcome::Drop)], false);
+            let jump = event("other", "in", TracedVerdict::Enter("bans".to_owned()));
+            let paths =
+                follow(&[accepted_in(START), jump, event("other", dropping, TracedVerdict::Drop)], false);
 
             assert_eq!(paths[0].jumps.len(), jumps);
         }

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::live_trace::rules::{ARRIVED, DELIVERED, ESTABLISHED, LOOPBACK, PREFIX, SENT, START};
 use crate::live_trace::steps::{Enforced, Steps};
-use crate::nft::netlink::trace::{Outcome, TraceEvent, TraceSocket};
+use crate::nft::netlink::trace::{TraceEvent, TraceSocket, TracedVerdict};
 use crate::nft::ruleset::WATCH;
 
 /// Different packets in a recording.
@@ -108,7 +108,7 @@ impl Recorder {
             None => packet.steps.add_other(event, || self.socket.comment(event)),
         }
 
-        if event.outcome == Outcome::Drop {
+        if event.outcome == TracedVerdict::Drop {
             self.finish(event.id, Some(Verdict::Deny));
         }
     }

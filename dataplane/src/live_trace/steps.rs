@@ -9,7 +9,7 @@ use appliance_resources::packet::live_trace::{Object, Step};
 use appliance_resources::packet::stage::{OnDeny, Stage};
 use appliance_resources::{Action, Kind, PolicyType, ResourceKey};
 
-use crate::nft::netlink::trace::{Outcome, TraceEvent};
+use crate::nft::netlink::trace::{TraceEvent, TracedVerdict};
 use crate::nft::rule_label::words;
 use crate::nft::{Purpose, RuleLabel};
 use crate::policy::Structure;
@@ -116,8 +116,8 @@ impl Steps {
 
         let considered = enforced.considered.get(index::owner(&event.chain));
         let action = match &event.outcome {
-            Outcome::Enter(target) if samples::denies(target) => Action::Deny,
-            Outcome::Enter(target) => {
+            TracedVerdict::Enter(target) if samples::denies(target) => Action::Deny,
+            TracedVerdict::Enter(target) => {
                 self.met_trial |= target.starts_with(trial_rules::PREFIX);
                 if let Some(step) = enforced.considered.get(target) {
                     // The chain of a limit continues that of its policy.
@@ -130,10 +130,10 @@ impl Steps {
                 }
                 return;
             }
-            Outcome::Accept => Action::Allow,
-            Outcome::Drop => Action::Deny,
-            Outcome::Return if considered.is_some() || index::owner(chain) != chain => Action::Pass,
-            Outcome::Continue if considered.is_some() => Action::Log,
+            TracedVerdict::Accept => Action::Allow,
+            TracedVerdict::Drop => Action::Deny,
+            TracedVerdict::Return if considered.is_some() || index::owner(chain) != chain => Action::Pass,
+            TracedVerdict::Continue if considered.is_some() => Action::Log,
             _ => return,
         };
 
@@ -170,9 +170,9 @@ impl Steps {
     /// Adds an event of another table, if it ends a base chain.
     pub(super) fn add_other(&mut self, event: &TraceEvent, comment: impl FnOnce() -> Option<String>) {
         let (action, message) = match event.outcome {
-            Outcome::Accept => (Action::Allow, comment().unwrap_or_default()),
-            Outcome::Drop => (Action::Deny, comment().unwrap_or_default()),
-            Outcome::Taken => (Action::Pass, "to a queue, or to another part of the kernel".to_owned()),
+            TracedVerdict::Accept => (Action::Allow, comment().unwrap_or_default()),
+            TracedVerdict::Drop => (Action::Deny, comment().unwrap_or_default()),
+            TracedVerdict::Taken => (Action::Pass, "to a queue, or to another part of the kernel".to_owned()),
             _ => return,
         };
         let rule = event.handle.map_or("policy".to_owned(), |handle| format!("handle {handle}"));

@@ -12,7 +12,7 @@ use ipnet::IpNet;
 use appliance_dataplane::nft::actual::{Actual, ActualChain, ActualRule, ActualSet};
 use appliance_dataplane::nft::elements::{Element, Elements};
 use appliance_dataplane::nft::fingerprint::Fingerprint;
-use appliance_dataplane::nft::netlink::events::{Commit, Event};
+use appliance_dataplane::nft::netlink::events::{Commit, KernelEvent};
 use appliance_dataplane::nft::plan::{LoadMode, plan};
 use appliance_dataplane::nft::ruleset::{Expr, Rule, Ruleset};
 use appliance_dataplane::nft::transaction::{Operation, Transaction};
@@ -26,7 +26,7 @@ pub(crate) struct FakeNft {
     handles: BTreeMap<String, Vec<u64>>,
     next_handle: u64,
     generation: u32,
-    events: Vec<Event>,
+    events: Vec<KernelEvent>,
     /// Every committed transaction.
     pub(crate) log: Vec<Transaction>,
     /// How often the table was listed.
@@ -56,7 +56,7 @@ impl FakeNft {
         if let Ok(next) = self.table_after(transaction) {
             self.commit(next, transaction);
             let (changes, process) = (changes.to_owned(), process.to_owned());
-            self.events.push(Event::Commit(Commit { generation: self.generation, changes, process }));
+            self.events.push(KernelEvent::Commit(Commit { generation: self.generation, changes, process }));
         }
     }
 
@@ -237,7 +237,7 @@ impl Nft for FakeNft {
         let next = self.table_after(transaction)?;
         self.commit(next, transaction);
         let (changes, process) = ("changed".to_owned(), "appliance".to_owned());
-        self.events.push(Event::Commit(Commit { generation: self.generation, changes, process }));
+        self.events.push(KernelEvent::Commit(Commit { generation: self.generation, changes, process }));
         Ok(Generations { before: Some(self.generation - 1), after: Some(self.generation) })
     }
 
@@ -270,14 +270,14 @@ impl Nft for FakeNft {
         Ok(self.disarmed)
     }
 
-    async fn events(&mut self) -> Vec<Event> {
+    async fn events(&mut self) -> Vec<KernelEvent> {
         if self.events.is_empty() {
             return std::future::pending().await;
         }
         std::mem::take(&mut self.events)
     }
 
-    fn drain(&mut self) -> Vec<Event> {
+    fn drain(&mut self) -> Vec<KernelEvent> {
         std::mem::take(&mut self.events)
     }
 }

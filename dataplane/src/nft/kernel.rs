@@ -10,7 +10,7 @@ use tracing::{debug, warn};
 
 use crate::nft::actual::{Actual, ActualSet};
 use crate::nft::command::NftCommand;
-use crate::nft::netlink::events::{Event, Events};
+use crate::nft::netlink::events::{Events, KernelEvent};
 use crate::nft::netlink::{Netlink, NetlinkError, SetChange};
 use crate::nft::transaction::{Operation, changes_only_members};
 use crate::nft::{
@@ -297,19 +297,19 @@ impl Nft for Kernel {
         expires_in.map(Option::flatten).map_err(|error| NftError::Unavailable(error.to_string()))
     }
 
-    async fn events(&mut self) -> Vec<Event> {
+    async fn events(&mut self) -> Vec<KernelEvent> {
         let Some(events) = &mut self.events else { return std::future::pending().await };
         match events.next().await {
             Ok(events) => events,
             Err(error) => {
                 warn!("netlink failed, so only audits find changes by other processes: {error}");
                 self.events = None;
-                vec![Event::Overrun]
+                vec![KernelEvent::Overrun]
             }
         }
     }
 
-    fn drain(&mut self) -> Vec<Event> {
+    fn drain(&mut self) -> Vec<KernelEvent> {
         self.events.as_mut().map(Events::drain).unwrap_or_default()
     }
 }

@@ -45,7 +45,7 @@ pub use actual::Actual;
 pub use command::{NftVersion, ProbeError, probe};
 pub use features::Feature;
 pub use kernel::Kernel;
-pub use netlink::events::{Commit, Event};
+pub use netlink::events::{Commit, KernelEvent};
 pub use packet_key::{KeyUse, PacketKey};
 pub use rule_label::{Purpose, RuleLabel};
 pub use ruleset::{
@@ -83,9 +83,9 @@ pub trait Nft: Send {
     /// The time until the last member of a timed set expires. `None` if the set is empty, or without netlink.
     fn expires_in(&mut self, set: &str) -> Result<Option<Duration>, NftError>;
     /// Waits for commits of any process, including this one. Cancel-safe.
-    fn events(&mut self) -> impl Future<Output = Vec<Event>> + Send;
+    fn events(&mut self) -> impl Future<Output = Vec<KernelEvent>> + Send;
     /// Returns the events that have arrived, without waiting.
-    fn drain(&mut self) -> Vec<Event>;
+    fn drain(&mut self) -> Vec<KernelEvent>;
 }
 
 /// The generations before and after a transaction. If they differ by more than one, other processes committed at the

@@ -13,7 +13,7 @@ use tracing::debug;
 
 use crate::nft::actual::{Actual, ActualSet, Difference};
 use crate::nft::commits::{CommitKind, Commits};
-use crate::nft::netlink::events::Event;
+use crate::nft::netlink::events::KernelEvent;
 use crate::nft::plan::{LoadMode, plan};
 use crate::nft::{Feature, Nft, NftError, Operation, Rule, Ruleset, SetKind, Transaction, stand_ins};
 use crate::reconciler::controller::ChangedBy;
@@ -319,7 +319,7 @@ impl<N: Nft> Enforcer<N> {
     }
 
     /// Waits for commits of any process. Cancel-safe.
-    pub(super) async fn events(&mut self) -> Vec<Event> {
+    pub(super) async fn events(&mut self) -> Vec<KernelEvent> {
         self.nft.events().await
     }
 
@@ -330,12 +330,12 @@ impl<N: Nft> Enforcer<N> {
     }
 
     /// The other processes that changed the table, if the events show any.
-    pub(super) fn foreign_change(&mut self, events: &[Event]) -> Option<ChangedBy> {
+    pub(super) fn foreign_change(&mut self, events: &[KernelEvent]) -> Option<ChangedBy> {
         let (mut events_lost, mut processes) = (false, Vec::new());
         for event in events {
             match event {
-                Event::Overrun => events_lost = true,
-                Event::Commit(commit) => {
+                KernelEvent::Overrun => events_lost = true,
+                KernelEvent::Commit(commit) => {
                     if self.commits.classify(commit) == CommitKind::Foreign {
                         processes.push(format!("{}: {}", commit.process, commit.changes));
                     }

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use super::*;
 use crate::nft::actual::Actual;
 use crate::nft::fake::FakeNft;
-use crate::nft::{Event, Generations, Nft, NftError, Operation, Ruleset};
+use crate::nft::{Generations, KernelEvent, Nft, NftError, Operation, Ruleset};
 use crate::policy::Calculator;
 use crate::reconciler::control_loop::STOP_TIMEOUT;
 use crate::reconciler::controller::RETRY_MAX;
@@ -92,7 +92,7 @@ impl Nft for Shared {
         self.with(|fake| fake.expires_in(set))
     }
 
-    async fn events(&mut self) -> Vec<Event> {
+    async fn events(&mut self) -> Vec<KernelEvent> {
         loop {
             let events = self.drain();
             if !events.is_empty() {
@@ -102,7 +102,7 @@ impl Nft for Shared {
         }
     }
 
-    fn drain(&mut self) -> Vec<Event> {
+    fn drain(&mut self) -> Vec<KernelEvent> {
         self.with(FakeNft::drain)
     }
 }

@@ -14,7 +14,7 @@
 
 use crate::nft::{Chain, Expr, Interim, Rule, RuleLabel, Side};
 use crate::rule_renderer::shared_lookups::{Combinations, SetLookup};
-use crate::rule_renderer::{Table, names};
+use crate::rule_renderer::{TableBuilder, names};
 
 /// Up to this number, each combination has a kernel rule.
 const COMBINATIONS_MAX: usize = 8;
@@ -41,7 +41,12 @@ pub(super) struct Conditions {
 
 impl Conditions {
     /// The kernel rules that run `action` for the matching packets. Adds the chains of long lists to the table.
-    pub(super) fn rules(mut self, table: &mut Table<'_>, label: &RuleLabel, action: &[Expr]) -> Vec<Rule> {
+    pub(super) fn rules(
+        mut self,
+        table: &mut TableBuilder<'_>,
+        label: &RuleLabel,
+        action: &[Expr],
+    ) -> Vec<Rule> {
         let checks = self.move_long_lists(table);
 
         // The head also becomes the guard, which each rule that changes the Pass bit repeats. It must have the same result in all of
@@ -69,7 +74,7 @@ impl Conditions {
     }
 
     /// Moves the lists that are too long for the rule itself into chains, and returns the jumps to them.
-    fn move_long_lists(&mut self, table: &mut Table<'_>) -> Vec<Expr> {
+    fn move_long_lists(&mut self, table: &mut TableBuilder<'_>) -> Vec<Expr> {
         let mut checks = Vec::new();
 
         let lists =
@@ -106,7 +111,7 @@ fn combinations(lists: &[Vec<Expr>]) -> Vec<Vec<Expr>> {
 }
 
 /// Adds a chain that clears the bit unless one of the alternatives matches, and returns the jump to it.
-fn add_check(table: &mut Table<'_>, alternatives: impl IntoIterator<Item = Vec<Expr>>) -> Expr {
+fn add_check(table: &mut TableBuilder<'_>, alternatives: impl IntoIterator<Item = Vec<Expr>>) -> Expr {
     let keep_bit =
         |matches: Vec<Expr>| Rule::new(RuleLabel::Lookup(None), [matches, vec![Expr::ret()]].concat());
     let mut rules = Vec::from_iter(alternatives.into_iter().map(keep_bit));

@@ -21,7 +21,7 @@ use crate::nft::{
     Verdict, VerdictMap,
 };
 use crate::rule_renderer::{
-    Table, cluster_access, endpoint_chains, endpoint_stages, ipvs, names, protected_host,
+    TableBuilder, cluster_access, endpoint_chains, endpoint_stages, ipvs, names, protected_host,
 };
 
 /// The difference between the priorities before and after other firewalls.
@@ -31,7 +31,7 @@ const APPEND: i32 = 10;
 const TRANSLATED: &str = "translated";
 
 /// Adds the base chains, the maps from interface to endpoint chain, and the endpoint chains.
-pub(crate) fn render(table: &mut Table<'_>) {
+pub(crate) fn render(table: &mut TableBuilder<'_>) {
     for stage in Stage::ALL {
         if !is_needed(table, stage) {
             continue;
@@ -64,7 +64,7 @@ pub(crate) fn render(table: &mut Table<'_>) {
     }
 }
 
-fn add_base_chain(table: &mut Table<'_>, stage: Stage, mut rules: Vec<Rule>) {
+fn add_base_chain(table: &mut TableBuilder<'_>, stage: Stage, mut rules: Vec<Rule>) {
     if stage == Stage::OutputTranslated {
         table.add_chain(TRANSLATED, Chain::new(rules).with_interim(Interim::Whole));
         table.selecting.insert(stage.info().name, TRANSLATED);
@@ -75,14 +75,14 @@ fn add_base_chain(table: &mut Table<'_>, stage: Stage, mut rules: Vec<Rule>) {
 }
 
 /// The hook and the priority of the base chain of a stage.
-pub(super) fn hook(table: &Table<'_>, stage: Stage) -> Hook {
+pub(super) fn hook(table: &TableBuilder<'_>, stage: Stage) -> Hook {
     let info = stage.info();
     let priority = if table.structure.settings.append { info.priority + APPEND } else { info.priority };
     Hook::filter(info.hook, priority + ipvs::delay(table, info.hook))
 }
 
 /// Whether the stage can decide about a packet.
-fn is_needed(table: &Table<'_>, stage: Stage) -> bool {
+fn is_needed(table: &TableBuilder<'_>, stage: Stage) -> bool {
     let info = stage.info();
     match info.endpoint {
         _ if stage == Stage::Published => table.structure.protected.is_some(),
@@ -93,7 +93,7 @@ fn is_needed(table: &Table<'_>, stage: Stage) -> bool {
 }
 
 /// Whether the stage looks up the interface. Most hosts have no workloads, and most protected hosts no second endpoint.
-fn has_map(table: &Table<'_>, stage: Stage) -> bool {
+fn has_map(table: &TableBuilder<'_>, stage: Stage) -> bool {
     if stage == Stage::Published {
         return !endpoints(table, stage).is_empty();
     }
@@ -102,7 +102,7 @@ fn has_map(table: &Table<'_>, stage: Stage) -> bool {
 
 /// Accepts the packets of established connections in the base chain. The chain of each HostEndpoint would accept them too, so this only
 /// shortens the path of most packets. Stages of workloads have no such rule, because they must check the source first.
-fn accept_established(table: &Table<'_>, stage: Stage) -> Option<Rule> {
+fn accept_established(table: &TableBuilder<'_>, stage: Stage) -> Option<Rule> {
     let info = stage.info();
     if info.endpoint != EndpointKind::Host
         || info.policies == PolicyClass::Untracked
@@ -119,7 +119,7 @@ fn accept_established(table: &Table<'_>, stage: Stage) -> Option<Rule> {
 
 /// The stage whose endpoint chains are used. Packets with a changed destination need chains of their own only if denied
 /// packets are rejected, which the kernel supports only before routing.
-fn stage_with_chains(table: &Table<'_>, stage: Stage) -> Stage {
+fn stage_with_chains(table: &TableBuilder<'_>, stage: Stage) -> Stage {
     match stage {
         Stage::OutputTranslated if !table.structure.rejects() => Stage::Output,
         Stage::Published => Stage::Input,
@@ -128,13 +128,13 @@ fn stage_with_chains(table: &Table<'_>, stage: Stage) -> Stage {
 }
 
 /// With `ipv6Support: false`, IPv6 is not filtered.
-pub(super) fn accept_ipv6(table: &Table<'_>) -> Vec<Rule> {
+pub(super) fn accept_ipv6(table: &TableBuilder<'_>) -> Vec<Rule> {
     let rule = Rule::new("ipv6Support is false", vec![Expr::NfProto(Family::V6), Expr::accept()]);
     if table.structure.settings.ipv6 { Vec::new() } else { vec![rule] }
 }
 
 /// The rules that read or clear the marks of earlier stages, before a packet goes to its endpoint.
-fn before_dispatch(table: &Table<'_>, stage: Stage) -> Vec<Rule> {
+fn before_dispatch(table: &TableBuilder<'_>, stage: Stage) -> Vec<Rule> {
     let bit = table.structure.settings.marks.accepted;
     let clear = Expr::clear_mark(bit);
     let is_first = |others: &[Stage]| !others.iter().any(|other| is_needed(table, *other));
@@ -165,7 +165,7 @@ fn before_dispatch(table: &Table<'_>, stage: Stage) -> Vec<Rule> {
 ///
 /// This does not apply to a closed endpoint: one of its policies cannot be enforced, and could have denied the packet
 /// before another one accepted it.
-fn accepted_earlier(table: &Table<'_>, stage: Stage) -> Vec<Rule> {
+fn accepted_earlier(table: &TableBuilder<'_>, stage: Stage) -> Vec<Rule> {
     let bit = table.structure.settings.marks.accepted;
     let clear = Expr::clear_mark(bit);
     let accept = [Expr::MarkSet(bit), clear.clone(), Expr::accept()];
@@ -192,7 +192,7 @@ fn accepted_earlier(table: &Table<'_>, stage: Stage) -> Vec<Rule> {
 }
 
 /// The interfaces that have an endpoint with a chain in this stage.
-fn endpoints(table: &Table<'_>, stage: Stage) -> VerdictMap {
+fn endpoints(table: &TableBuilder<'_>, stage: Stage) -> VerdictMap {
     let is_host_egress =
         stage.info().endpoint == EndpointKind::Host && stage.info().interface == InterfaceSide::Leaving;
     let vrfs = table.structure.vrfs.iter().filter(|_| is_host_egress);
@@ -229,13 +229,13 @@ fn dispatch(stage: Stage) -> Rule {
 }
 
 /// A match for each prefix of workload interfaces.
-fn workload_interfaces(table: &Table<'_>, stage: Stage) -> Vec<Expr> {
+fn workload_interfaces(table: &TableBuilder<'_>, stage: Stage) -> Vec<Expr> {
     let prefixes = table.structure.settings.workload_prefixes.iter();
     prefixes.map(|prefix| Expr::Interface { side: side(stage), name: format!("{prefix}*") }).collect()
 }
 
 /// Denies packets of workload interfaces without an endpoint.
-fn unknown_workloads(table: &Table<'_>, stage: Stage) -> Vec<Rule> {
+fn unknown_workloads(table: &TableBuilder<'_>, stage: Stage) -> Vec<Rule> {
     let info = stage.info();
     if info.endpoint != EndpointKind::Workload {
         return Vec::new();
@@ -258,7 +258,7 @@ fn unknown_workloads(table: &Table<'_>, stage: Stage) -> Vec<Rule> {
 
 /// Accepts the connections of the cluster. With a wrong `interfacePrefix`, the interface between the hosts counts as one of a
 /// workload; without these rules, nothing could correct the setting.
-fn cluster_connections(table: &Table<'_>, interface: &Expr) -> Vec<Rule> {
+fn cluster_connections(table: &TableBuilder<'_>, interface: &Expr) -> Vec<Rule> {
     let ports = &table.options.always_open.inbound;
     if ports.is_empty() && table.options.always_open.outbound.is_empty() {
         return Vec::new();
@@ -280,7 +280,7 @@ fn cluster_connections(table: &Table<'_>, interface: &Expr) -> Vec<Rule> {
 }
 
 /// Goes to the `*` endpoint, if there is one and it applies to the interface. `chains_of` is the stage whose chain it uses.
-fn any_interface(table: &mut Table<'_>, stage: Stage, chains_of: Stage) -> Vec<Rule> {
+fn any_interface(table: &mut TableBuilder<'_>, stage: Stage, chains_of: Stage) -> Vec<Rule> {
     let info = stage.info();
     let any = table.structure.any_interface.as_ref();
     let applies = info.any_interface != AnyInterface::Nowhere;
@@ -305,14 +305,14 @@ fn any_interface(table: &mut Table<'_>, stage: Stage, chains_of: Stage) -> Vec<R
 }
 
 /// Whether the endpoint of a protected host applies to the interfaces of workloads, which have no stages of their own then.
-fn filters_pods(table: &Table<'_>) -> bool {
+fn filters_pods(table: &TableBuilder<'_>) -> bool {
     let protected = table.structure.protected.as_ref();
 
     protected.is_some_and(|host| host.scope.filters_pods) && !table.closes_unknown_workloads()
 }
 
 /// Marks and accepts packets with a destination changed by NAT.
-fn defer_translated(table: &Table<'_>, stage: Stage) -> Option<Rule> {
+fn defer_translated(table: &TableBuilder<'_>, stage: Stage) -> Option<Rule> {
     if stage != Stage::Output || !table.has_endpoints() {
         return None;
     }
@@ -323,7 +323,7 @@ fn defer_translated(table: &Table<'_>, stage: Stage) -> Option<Rule> {
 
 /// Accepts forwarded packets, and clears the mark of the others. The check of the source is a route lookup, so the packets of established
 /// connections, which this stage accepts anyway, skip it.
-fn accept_forwarded(table: &Table<'_>) -> [Rule; 3] {
+fn accept_forwarded(table: &TableBuilder<'_>) -> [Rule; 3] {
     let bit = table.structure.settings.marks.translated;
     let known = vec![Expr::Established, Expr::MarkClear(bit), Expr::accept()];
     let forwarded = vec![Expr::MarkClear(bit), Expr::ForeignSource, Expr::accept()];

@@ -11,7 +11,7 @@ use crate::nft::{Chain, Expr, Family, Interim, Op, Purpose, Rule, Side};
 use crate::policy::desired::Blocked;
 use crate::rule_renderer::base_chains::{accept_ipv6, hook};
 use crate::rule_renderer::timers::End;
-use crate::rule_renderer::{Table, failsafe_chains, names};
+use crate::rule_renderer::{TableBuilder, failsafe_chains, names};
 
 /// The name of the base chain.
 pub(crate) const CHAIN: &str = "blocks";
@@ -21,7 +21,7 @@ const TIMED: &str = "blocks/timed";
 const BLOCKED: &str = "blocks/blocked";
 
 /// Adds the chains if there are blocks.
-pub(super) fn render(table: &mut Table<'_>) {
+pub(super) fn render(table: &mut TableBuilder<'_>) {
     let structure = table.structure;
     if structure.blocks.is_empty() {
         return;

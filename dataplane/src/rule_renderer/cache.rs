@@ -18,7 +18,7 @@ use crate::nft::{Chain, Expr, Interim, Purpose, Rule, RuleLabel, Set, SetKind};
 use crate::policy::desired::{Rules, SetId, Structure};
 use crate::rule_renderer::index::{ListUse, Spent};
 use crate::rule_renderer::policy_chains::RuleChain;
-use crate::rule_renderer::{RenderOptions, Table, names};
+use crate::rule_renderer::{RenderOptions, TableBuilder, names};
 
 /// The pieces of the last table.
 #[derive(Default)]
@@ -128,7 +128,7 @@ impl Cache {
     }
 }
 
-impl Table<'_> {
+impl TableBuilder<'_> {
     /// Adds the chain of an endpoint. `label` makes the labels of its built-in rules, and may depend only on `name`.
     pub(super) fn add_endpoint_chain(
         &mut self,

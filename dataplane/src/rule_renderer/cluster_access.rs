@@ -7,13 +7,13 @@ use ipnet::IpNet;
 use crate::nft::{
     Chain, Element, Expr, Family, Interim, Op, PortRange, Purpose, Rule, Set, SetKind, Side, Verdict,
 };
-use crate::rule_renderer::Table;
+use crate::rule_renderer::TableBuilder;
 use crate::rule_renderer::rule_matches::other_sources;
 
 pub(crate) const CHAIN: &str = "cluster_access";
 
 /// The rule for `input`, if there is a ClusterAccess. Adds the chain that it jumps to.
-pub(super) fn rules(table: &mut Table<'_>) -> Vec<Rule> {
+pub(super) fn rules(table: &mut TableBuilder<'_>) -> Vec<Rule> {
     let open = &table.options.always_open;
     let Some(nets) =
         table.structure.cluster_access.as_ref().filter(|_| !open.inbound.is_empty() && !open.awaits_members)

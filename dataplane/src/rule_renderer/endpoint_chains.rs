@@ -23,7 +23,9 @@ use crate::rule_renderer::policy_chains::RuleChain;
 use crate::rule_renderer::policy_lists::List;
 use crate::rule_renderer::rule_matches::other_sources;
 use crate::rule_renderer::staged_chains::Staged;
-use crate::rule_renderer::{Table, failsafe_chains, ipvs, names, protected_host, samples, staged_chains};
+use crate::rule_renderer::{
+    TableBuilder, failsafe_chains, ipvs, names, protected_host, samples, staged_chains,
+};
 
 /// The label of the rules that accept established connections.
 pub(super) const KNOWN: &str = "known connections";
@@ -33,7 +35,7 @@ const IP_IN_IP: u8 = 4;
 const UNCHECKED_SOURCES: [&str; 2] = ["fe80::/10", "::/128"];
 
 /// Adds the chains of all endpoints in one stage.
-pub(crate) fn render(table: &mut Table<'_>, stage: Stage) {
+pub(crate) fn render(table: &mut TableBuilder<'_>, stage: Stage) {
     let (structure, info) = (table.structure, stage.info());
     for (key, endpoint) in structure.endpoints.iter().filter(|(key, endpoint)| exists(stage, key, endpoint)) {
         let direction = Some(info.direction());
@@ -55,7 +57,7 @@ pub(crate) fn render(table: &mut Table<'_>, stage: Stage) {
 
 /// The chain of one endpoint under construction.
 struct EndpointChain<'a, 't> {
-    table: &'t mut Table<'a>,
+    table: &'t mut TableBuilder<'a>,
     name: String,
     info: StageInfo,
     /// Makes the label of a built-in rule of this endpoint.

@@ -23,7 +23,7 @@ use crate::nft::{
 use crate::policy::desired::{Endpoint, ProfileRef};
 use crate::rule_renderer::failsafe_groups::FailsafeGroup;
 use crate::rule_renderer::rule_matches::kernel_rules;
-use crate::rule_renderer::{Table, names, nat, policy_chains};
+use crate::rule_renderer::{TableBuilder, names, nat, policy_chains};
 
 /// The chains of an endpoint with limits: one that finds the failsafe ports, and one with the rules that limit them.
 pub(crate) const OWN_CHAINS: [&str; 2] = ["failsafes", "failsafe-limits"];
@@ -42,7 +42,7 @@ pub(crate) fn chain(stage: &StageInfo) -> &'static str {
 }
 
 /// Adds the chains that endpoints need, and their sets.
-pub(crate) fn render(table: &mut Table<'_>) {
+pub(crate) fn render(table: &mut TableBuilder<'_>) {
     let used: BTreeSet<(&str, PolicyType, bool)> = table
         .stages
         .iter()
@@ -75,7 +75,7 @@ pub(crate) fn render(table: &mut Table<'_>) {
 
 /// The failsafe chain of an endpoint. If its rules have limits, this adds one in which they apply to the configured ports.
 pub(super) fn of_endpoint(
-    table: &mut Table<'_>,
+    table: &mut TableBuilder<'_>,
     stage: Stage,
     key: &ResourceKey,
     endpoint: &Endpoint,
@@ -97,12 +97,12 @@ pub(super) fn of_endpoint(
 }
 
 /// The rules that leave the failsafe chain for packets to a whole address.
-fn skip_whole_addresses(table: &mut Table<'_>) -> Vec<Rule> {
+fn skip_whole_addresses(table: &mut TableBuilder<'_>) -> Vec<Rule> {
     nat::to_whole_addresses(table, &"address of another machine".into(), &[Expr::ret()])
 }
 
 /// The rules with a limit in all policies and profiles of an endpoint.
-fn limited_rules(table: &mut Table<'_>, endpoint: &Endpoint) -> Vec<Rule> {
+fn limited_rules(table: &mut TableBuilder<'_>, endpoint: &Endpoint) -> Vec<Rule> {
     let direction = PolicyType::Ingress;
     let lists = endpoint.tiers.get(&PolicyClass::Normal).into_iter().flatten().map(|tier| &tier.ingress);
     let policies = lists.filter(|list| list.has_limit()).flat_map(|list| list.iter());
@@ -124,7 +124,7 @@ fn limited_rules(table: &mut Table<'_>, endpoint: &Endpoint) -> Vec<Rule> {
 }
 
 /// The rules for the arriving packets that the host needs to stay in its network and in its cluster.
-fn always_open_inbound(table: &mut Table<'_>) -> Vec<Rule> {
+fn always_open_inbound(table: &mut TableBuilder<'_>) -> Vec<Rule> {
     let mut rules = link_protocols(table);
     rules.extend(local_ports(table, Side::Destination));
     rules.extend(DHCP.iter().filter_map(|packets| dhcp(table, PolicyType::Ingress, packets)));
@@ -133,7 +133,7 @@ fn always_open_inbound(table: &mut Table<'_>) -> Vec<Rule> {
 
 /// The rules of `always_open_inbound` for the chain of blocks, which runs before routing. They also accept the replies of members,
 /// because connection tracking may not have seen who has opened the connection.
-pub(super) fn never_blocked(table: &mut Table<'_>) -> Vec<Rule> {
+pub(super) fn never_blocked(table: &mut TableBuilder<'_>) -> Vec<Rule> {
     let mut rules = nat::to_whole_addresses(table, &Purpose::Blocked.into(), &[Expr::Counter, Expr::drop()]);
     rules.extend(always_open_inbound(table));
     rules.extend(members(table, Side::Source));
@@ -157,7 +157,7 @@ fn opposite(direction: PolicyType) -> PolicyType {
 }
 
 /// Neighbour discovery, and the membership in multicast groups.
-fn link_protocols(table: &Table<'_>) -> Vec<Rule> {
+fn link_protocols(table: &TableBuilder<'_>) -> Vec<Rule> {
     let mut rules = Vec::new();
     if !table.options.always_open.neighbour_discovery {
         return rules;
@@ -175,7 +175,7 @@ fn link_protocols(table: &Table<'_>) -> Vec<Rule> {
     rules
 }
 
-fn dhcp(table: &Table<'_>, direction: PolicyType, packets: &Dhcp) -> Option<Rule> {
+fn dhcp(table: &TableBuilder<'_>, direction: PolicyType, packets: &Dhcp) -> Option<Rule> {
     let mut exprs = vec![Expr::NfProto(packets.family), Expr::L4Proto { op: Op::Eq, protocol: UDP }];
     exprs.extend(packets.source.map(|source| Expr::port(Side::Source, source)));
     exprs.extend([Expr::port(Side::Destination, packets.destination), Expr::accept()]);
@@ -188,7 +188,7 @@ fn dhcp(table: &Table<'_>, direction: PolicyType, packets: &Dhcp) -> Option<Rule
 
 /// The rules for the failsafe ports of connections in one direction. `side` has these ports: the destination of packets
 /// in this direction, and the source of replies.
-fn ports(table: &mut Table<'_>, direction: PolicyType, side: Side) -> Vec<Rule> {
+fn ports(table: &mut TableBuilder<'_>, direction: PolicyType, side: Side) -> Vec<Rule> {
     let mut rules = match direction {
         PolicyType::Ingress => local_ports(table, side),
         PolicyType::Egress => members(table, side),
@@ -198,7 +198,12 @@ fn ports(table: &mut Table<'_>, direction: PolicyType, side: Side) -> Vec<Rule> 
 }
 
 /// The rules for the failsafe ports in the FelixConfiguration.
-fn configured_ports(table: &mut Table<'_>, direction: PolicyType, side: Side, verdict: &Expr) -> Vec<Rule> {
+fn configured_ports(
+    table: &mut TableBuilder<'_>,
+    direction: PolicyType,
+    side: Side,
+    verdict: &Expr,
+) -> Vec<Rule> {
     let settings = &table.structure.settings;
     let (set, configured) = match direction {
         PolicyType::Ingress => ("fs_in", &settings.failsafe_inbound),
@@ -221,14 +226,14 @@ fn configured_ports(table: &mut Table<'_>, direction: PolicyType, side: Side, ve
 }
 
 /// The rules for the API port and the peer port of this host.
-fn local_ports(table: &mut Table<'_>, side: Side) -> Vec<Rule> {
+fn local_ports(table: &mut TableBuilder<'_>, side: Side) -> Vec<Rule> {
     let ports = table.options.always_open.inbound.iter();
     let ports = ports.map(|port| (TCP, *port)).collect();
     port_rules(table, "protected_in", side, &ports, Purpose::ClusterPorts, &Expr::accept())
 }
 
 /// The rules for the addresses and ports of the other members.
-fn members(table: &mut Table<'_>, side: Side) -> Vec<Rule> {
+fn members(table: &mut TableBuilder<'_>, side: Side) -> Vec<Rule> {
     let mut rules = Vec::new();
     for (family, name) in [(Family::V4, "protected_out4"), (Family::V6, "protected_out6")] {
         let members = table.options.always_open.outbound.iter();
@@ -253,7 +258,7 @@ fn members(table: &mut Table<'_>, side: Side) -> Vec<Rule> {
 
 /// The rules for these protocols and ports. For many, it adds a set with this name.
 fn port_rules(
-    table: &mut Table<'_>,
+    table: &mut TableBuilder<'_>,
     name: &str,
     side: Side,
     ports: &BTreeSet<(u8, u16)>,

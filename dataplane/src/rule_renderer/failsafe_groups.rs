@@ -6,7 +6,7 @@ use ipnet::IpNet;
 
 use crate::nft::{Expr, Family, Op, Side};
 use crate::policy::desired::Failsafe;
-use crate::rule_renderer::Table;
+use crate::rule_renderer::TableBuilder;
 use crate::rule_renderer::rule_matches::in_nets;
 
 /// Up to this number, each failsafe port keeps its own rule. Such a rule needs no set, so the interim ruleset has it too.
@@ -46,7 +46,7 @@ impl<'a> FailsafeGroup<'a> {
     }
 
     /// The matches for the packets that have the port on one side, and the other host on the side `remote`.
-    pub(super) fn matches(&self, table: &mut Table<'_>, port: Side, remote: Side) -> Vec<Expr> {
+    pub(super) fn matches(&self, table: &mut TableBuilder<'_>, port: Side, remote: Side) -> Vec<Expr> {
         let mut matches = Vec::from_iter(self.family().map(Expr::NfProto));
         matches.push(Expr::L4Proto { op: Op::Eq, protocol: self.first.protocol });
         matches.push(Expr::port(port, self.first.port));

@@ -22,7 +22,7 @@ use crate::nft::{Chain, Expr, Purpose, Rule};
 use crate::policy::policy_list::CHUNK_POLICIES;
 use crate::policy::rules::{PolicyRule, name_hash};
 use crate::rule_renderer::keys::{Frequencies, Keys};
-use crate::rule_renderer::{Table, names};
+use crate::rule_renderer::{TableBuilder, names};
 
 /// Upper limits for the parts in one table, and for the members of their sets. Further lists are not divided. The limit for parts is
 /// needed because the kernel finds a set by a linear search.
@@ -214,10 +214,10 @@ struct Node<'a> {
 /// Returns the rules of one section, and adds its parts to the table. `render` is called once for each item, with its index. In the
 /// result, [`return_if_ended`] follows each jump to a part that can end the list.
 pub(super) fn divide<'t>(
-    table: &mut Table<'t>,
+    table: &mut TableBuilder<'t>,
     names: PartNames<'_>,
     items: Vec<Item<'_>>,
-    mut render: impl FnMut(&mut Table<'t>, usize, ItemPlace) -> Vec<Rule>,
+    mut render: impl FnMut(&mut TableBuilder<'t>, usize, ItemPlace) -> Vec<Rule>,
 ) -> Vec<Rule> {
     let frequencies = Frequencies::new(items.iter().filter_map(|item| item.conditions).flatten());
     let node = |Item { name, conditions, may_end }| {
@@ -243,7 +243,7 @@ pub(super) fn divide<'t>(
 
 /// The rule that returns if an item has ended the list. A `return` leaves only one chain, so each chain above that item needs this
 /// rule.
-pub(super) fn return_if_ended(table: &Table<'_>) -> Rule {
+pub(super) fn return_if_ended(table: &TableBuilder<'_>) -> Rule {
     Rule::new(Purpose::ListEnded, vec![Expr::MarkSet(table.structure.settings.marks.pass), Expr::ret()])
 }
 
@@ -253,7 +253,7 @@ pub(crate) fn owner(chain: &str) -> &str {
 }
 
 /// Whether these consecutive items are enough for parts, and the table has room for those. If so, their set members count as spent.
-fn reserve(table: &mut Table<'_>, nodes: &[Node<'_>]) -> bool {
+fn reserve(table: &mut TableBuilder<'_>, nodes: &[Node<'_>]) -> bool {
     let sizes = table.options.parts;
     if nodes.len() < sizes.run_min {
         return false;
@@ -276,7 +276,7 @@ fn reserve(table: &mut Table<'_>, nodes: &[Node<'_>]) -> bool {
 
 /// Puts the nodes into parts, and many parts into an outer one. There are only two levels, because each level needs two of the 16
 /// nested jumps that the kernel allows, in an endpoint and again in a policy.
-fn nest(table: &mut Table<'_>, names: PartNames<'_>, nodes: Vec<Node<'_>>) -> Vec<Rule> {
+fn nest(table: &mut TableBuilder<'_>, names: PartNames<'_>, nodes: Vec<Node<'_>>) -> Vec<Rule> {
     let sizes = table.options.parts;
 
     let mut parts = Vec::new();
@@ -296,7 +296,12 @@ fn nest(table: &mut Table<'_>, names: PartNames<'_>, nodes: Vec<Node<'_>>) -> Ve
 }
 
 /// Adds the chain and the sets of a part with at least one node. The result has the rules that enter the part.
-fn add_part<'a>(table: &mut Table<'_>, names: PartNames<'_>, level: usize, nodes: Vec<Node<'a>>) -> Node<'a> {
+fn add_part<'a>(
+    table: &mut TableBuilder<'_>,
+    names: PartNames<'_>,
+    level: usize,
+    nodes: Vec<Node<'a>>,
+) -> Node<'a> {
     let chain = names.chain(level, &nodes);
     let label = format!("from {}", nodes[0].name);
 

@@ -21,7 +21,7 @@ use appliance_resources::packet::stage::Stage;
 use crate::nft::{
     Chain, CtState, Element, Expr, Family, HookPoint, Interim, Op, Purpose, Rule, Set, SetKind, Side,
 };
-use crate::rule_renderer::Table;
+use crate::rule_renderer::TableBuilder;
 
 /// IPVS translates the replies of real servers at this priority of the hook for forwarded packets.
 const REPLY_PRIORITY: i32 = 100;
@@ -34,7 +34,7 @@ const DESTINATIONS: &str = "ipvs_destinations";
 /// The label of the rules.
 const BALANCED: &str = "balanced by IPVS";
 
-pub(super) fn add_sets(table: &mut Table<'_>) {
+pub(super) fn add_sets(table: &mut TableBuilder<'_>) {
     let ipvs = &table.options.ipvs;
     let virtual_addresses = BTreeSet::from_iter(ipvs.services.iter().map(|(_, service)| service.ip()));
 
@@ -60,7 +60,7 @@ pub(super) fn add_sets(table: &mut Table<'_>) {
 }
 
 /// The jump to a chain that runs `deny` for the invalid packets of a stage, except those of IPVS. `None` if the stage needs no exception.
-pub(super) fn check_invalid(table: &mut Table<'_>, stage: Stage, deny: Expr) -> Option<Expr> {
+pub(super) fn check_invalid(table: &mut TableBuilder<'_>, stage: Stage, deny: Expr) -> Option<Expr> {
     let mut rules = Vec::new();
     for family in families(table) {
         match stage {
@@ -94,7 +94,7 @@ pub(super) fn check_invalid(table: &mut Table<'_>, stage: Stage, deny: Expr) -> 
 }
 
 /// For a protected host: accepts the packets that IPVS sends to the real servers, and the replies of the servers on this host.
-pub(super) fn accept_outgoing(table: &Table<'_>) -> Vec<Rule> {
+pub(super) fn accept_outgoing(table: &TableBuilder<'_>) -> Vec<Rule> {
     let mut rules = Vec::new();
     for family in families(table) {
         let to_server = address(DESTINATIONS, Side::Destination, family);
@@ -109,7 +109,7 @@ pub(super) fn accept_outgoing(table: &Table<'_>) -> Vec<Rule> {
 
 /// For a protected host: accepts the forwarded replies that IPVS has translated. It discards the conntrack entry of a reply, and a
 /// reply that never had one, such as a SYN-ACK, stays invalid.
-pub(super) fn accept_replies(table: &Table<'_>) -> Vec<Rule> {
+pub(super) fn accept_replies(table: &TableBuilder<'_>) -> Vec<Rule> {
     let accept = |family| {
         let without_entry = Expr::CtState(vec![CtState::Invalid, CtState::Untracked]);
         rule(family, [without_entry, address(VIRTUAL, Side::Source, family), Expr::accept()])
@@ -120,21 +120,21 @@ pub(super) fn accept_replies(table: &Table<'_>) -> Vec<Rule> {
 
 /// What to add to the priority of a stage. Before IPVS, no rule can tell a reply from any other packet of a real server, so a protected
 /// host filters forwarded packets after it.
-pub(super) fn delay(table: &Table<'_>, hook: HookPoint) -> i32 {
+pub(super) fn delay(table: &TableBuilder<'_>, hook: HookPoint) -> i32 {
     let has_services = table.structure.protected.is_some() && !table.options.ipvs.services.is_empty();
 
     if has_services && hook == HookPoint::Forward { 2 * REPLY_PRIORITY } else { 0 }
 }
 
 /// The matches for the later packets of balanced TCP connections. A rate limit would count each of them as a new connection.
-pub(super) fn later_packets(table: &Table<'_>) -> Vec<Vec<Expr>> {
+pub(super) fn later_packets(table: &TableBuilder<'_>) -> Vec<Vec<Expr>> {
     let of_family = |family| vec![Expr::NfProto(family), service(Side::Destination, family), Expr::TcpAck];
 
     families(table).into_iter().map(of_family).collect()
 }
 
 /// The IP versions that need sets and rules. There are none on a host without services.
-fn families(table: &Table<'_>) -> Vec<Family> {
+fn families(table: &TableBuilder<'_>) -> Vec<Family> {
     if table.options.ipvs.services.is_empty() { Vec::new() } else { Family::ALL.to_vec() }
 }
 

@@ -13,7 +13,7 @@ use crate::nft::ruleset::Union;
 use crate::nft::{Element, Expr, Family, Op, PortRange, Set, SetKind, Side};
 use crate::policy::desired::{PolicyRule, SetId};
 use crate::rule_renderer::rule_matches::selector_sets;
-use crate::rule_renderer::{Table, link_local, names};
+use crate::rule_renderer::{TableBuilder, link_local, names};
 
 /// Upper limit for the single ports or the networks in one key. More ports are compared as ranges, and more networks are no key.
 const MEMBERS_MAX: usize = 128;
@@ -148,7 +148,7 @@ impl<'a> Keys<'a> {
 
     /// Adds the sets for the chain `part`, and returns alternative matches. A packet that has any of the keys meets at least one of
     /// them.
-    pub(super) fn matches(&self, table: &mut Table<'_>, part: &str) -> Vec<Vec<Expr>> {
+    pub(super) fn matches(&self, table: &mut TableBuilder<'_>, part: &str) -> Vec<Vec<Expr>> {
         // Collect the keys by kind, because each kind needs a match of its own.
         let mut ports = Vec::new();
         let mut ranges = BTreeMap::<u8, Vec<PortRange>>::new();
@@ -203,7 +203,7 @@ impl<'a> Keys<'a> {
 
 /// Adds a set with the addresses of all these selectors (`nft::filters`), and returns the match for it.
 fn in_union(
-    table: &mut Table<'_>,
+    table: &mut TableBuilder<'_>,
     part: &str,
     side: Side,
     family: Family,

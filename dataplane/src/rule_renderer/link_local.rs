@@ -17,7 +17,7 @@ use ipnet::IpNet;
 
 use crate::nft::{Expr, Family, Op, Side};
 use crate::policy::desired::{EntityMatch, LinkLocal, SetId};
-use crate::rule_renderer::Table;
+use crate::rule_renderer::TableBuilder;
 
 const LINK_LOCAL: IpNet = IpNet::new_assert(IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0)), 10);
 
@@ -35,7 +35,11 @@ pub(super) struct Variant {
 }
 
 /// The variants for one end of a rule. Without link-local addresses, there is one without any condition.
-pub(super) fn variants(table: &Table<'_>, entity: &EntityMatch, family: Option<Family>) -> Vec<Variant> {
+pub(super) fn variants(
+    table: &TableBuilder<'_>,
+    entity: &EntityMatch,
+    family: Option<Family>,
+) -> Vec<Variant> {
     if family != Some(Family::V6) {
         return vec![Variant::default()];
     }

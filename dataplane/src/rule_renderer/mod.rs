@@ -136,7 +136,7 @@ pub fn render_again(desired: &Desired, options: &RenderOptions, cache: &mut Cach
     let mut ruleset = Ruleset::new(options.table.clone());
     add_ip_sets(&mut ruleset, desired, "", cache);
     cache.begin(&desired.structure, options);
-    let mut table = Table {
+    let mut table = TableBuilder {
         structure: &desired.structure,
         options,
         ruleset,
@@ -195,7 +195,7 @@ fn add_ip_sets(ruleset: &mut Ruleset, desired: &Desired, prefix: &str, cache: &m
 }
 
 /// The table under construction, and the input that every part reads.
-pub(crate) struct Table<'a> {
+pub(crate) struct TableBuilder<'a> {
     structure: &'a Structure,
     options: &'a RenderOptions,
     ruleset: Ruleset,
@@ -214,7 +214,7 @@ pub(crate) struct Table<'a> {
     cache: &'a mut Cache,
 }
 
-impl Table<'_> {
+impl TableBuilder<'_> {
     /// Adds a chain, and leads its rules that deny packets to the chains of `samples`.
     fn add_chain(&mut self, name: impl Into<String>, mut chain: Chain) {
         for rule in chain.rules_mut() {

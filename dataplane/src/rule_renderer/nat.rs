@@ -33,7 +33,7 @@ use crate::rule_renderer::alternatives::{self, Conditions};
 use crate::rule_renderer::failsafe_groups::FailsafeGroup;
 use crate::rule_renderer::names::NAT_PREFIX;
 use crate::rule_renderer::rule_matches::in_nets;
-use crate::rule_renderer::{Table, ipvs, released, samples};
+use crate::rule_renderer::{TableBuilder, ipvs, released, samples};
 
 const PREROUTING: &str = "nat-prerouting";
 const POSTROUTING: &str = "nat-postrouting";
@@ -98,7 +98,7 @@ struct MasqueradedPath<'a> {
     conditions: Conditions,
 }
 
-pub(super) fn render(table: &mut Table<'_>) {
+pub(super) fn render(table: &mut TableBuilder<'_>) {
     let all = &table.structure.nat;
     let forwards = Vec::from_iter(all.iter().filter_map(|nat| Some((nat, nat.forward()?))));
     let to_targets = add_targets(table, &forwards);
@@ -117,7 +117,7 @@ pub(super) fn render(table: &mut Table<'_>) {
 }
 
 /// Adds the chains that give the packets of port forwards their new destination.
-fn translate_destinations(table: &mut Table<'_>, forwards: &[Forward<'_>]) {
+fn translate_destinations(table: &mut TableBuilder<'_>, forwards: &[Forward<'_>]) {
     let whole = whole_addresses(table);
     let to_whole = (!whole.is_empty()).then(|| Expr::goto(WHOLE_ADDRESSES));
     if to_whole.is_some() {
@@ -145,7 +145,7 @@ fn translate_destinations(table: &mut Table<'_>, forwards: &[Forward<'_>]) {
 }
 
 /// The forwards that give an address to another machine with all its ports, even those of SSH and of the cluster.
-fn whole_addresses<'a>(table: &Table<'a>) -> Vec<Forward<'a>> {
+fn whole_addresses<'a>(table: &TableBuilder<'a>) -> Vec<Forward<'a>> {
     let advertised = &table.options.always_open.advertised;
     let forwards = table.structure.nat.iter().filter_map(|nat| Some((nat, nat.forward()?)));
 
@@ -153,7 +153,11 @@ fn whole_addresses<'a>(table: &Table<'a>) -> Vec<Forward<'a>> {
 }
 
 /// The rules that run `action` for the arriving TCP packets of these forwards, before NAT.
-pub(super) fn to_whole_addresses(table: &mut Table<'_>, label: &RuleLabel, action: &[Expr]) -> Vec<Rule> {
+pub(super) fn to_whole_addresses(
+    table: &mut TableBuilder<'_>,
+    label: &RuleLabel,
+    action: &[Expr],
+) -> Vec<Rule> {
     let mut rules = Vec::new();
     for (nat, forward) in whole_addresses(table) {
         for (_, mut conditions) in clients(table, nat) {
@@ -170,7 +174,7 @@ pub(super) fn to_whole_addresses(table: &mut Table<'_>, label: &RuleLabel, actio
 ///
 /// A failsafe port is reserved only for its own clients. The forward allows the port for its clients too, so these must be translated,
 /// or they would reach the SSH server in spite of `--ssh-from`.
-fn reserved_ports(table: &mut Table<'_>, verdict: &Expr) -> Vec<Rule> {
+fn reserved_ports(table: &mut TableBuilder<'_>, verdict: &Expr) -> Vec<Rule> {
     let reserve = |matches: &[Expr]| with("SSH and the cluster", matches, verdict.clone());
     let of_cluster = table.options.always_open.inbound.iter();
     let mut rules = Vec::from_iter(
@@ -188,7 +192,7 @@ fn reserved_ports(table: &mut Table<'_>, verdict: &Expr) -> Vec<Rule> {
 }
 
 /// The rules for the forwards that have some of these ports. Adds the chains to which the rules lead.
-fn by_port(table: &mut Table<'_>, forwards: &[Forward<'_>], ports: RangeInclusive<u16>) -> Vec<Rule> {
+fn by_port(table: &mut TableBuilder<'_>, forwards: &[Forward<'_>], ports: RangeInclusive<u16>) -> Vec<Rule> {
     let has_all =
         |forward: &PortForward| forward.ports.contains(ports.start()) && forward.ports.contains(ports.end());
     if forwards.iter().filter(|(_, forward)| !has_all(forward)).count() <= FORWARDS_PER_CHAIN {
@@ -224,9 +228,9 @@ fn by_port(table: &mut Table<'_>, forwards: &[Forward<'_>], ports: RangeInclusiv
 }
 
 /// The rules that translate the destination for one forward.
-fn translations(table: &mut Table<'_>, nat: &Nat, forward: &PortForward) -> Vec<Rule> {
+fn translations(table: &mut TableBuilder<'_>, nat: &Nat, forward: &PortForward) -> Vec<Rule> {
     let mut rules = Vec::new();
-    let mut translate = |table: &mut Table<'_>, forward: &PortForward| {
+    let mut translate = |table: &mut TableBuilder<'_>, forward: &PortForward| {
         let mut destination =
             Vec::from_iter((!forward.is_whole_address()).then(|| destination_ports(&forward.ports)));
         destination.extend(forward.public.map(to_address));
@@ -256,7 +260,7 @@ fn translations(table: &mut Table<'_>, nat: &Nat, forward: &PortForward) -> Vec<
 
 /// The rules that run `action` for the clients and protocols of a forward, if `destination` matches too.
 fn forward_rules(
-    table: &mut Table<'_>,
+    table: &mut TableBuilder<'_>,
     (nat, forward): Forward<'_>,
     destination: &[Expr],
     action: &[Expr],
@@ -283,7 +287,7 @@ fn forward_rules(
 
 /// The rules that run `action` for the connections of a NAT on their way through the host. Those of a forward also match a connection
 /// that was addressed to the target itself.
-pub(super) fn forwarded_rules(table: &mut Table<'_>, nat: &Nat, action: &[Expr]) -> Vec<Rule> {
+pub(super) fn forwarded_rules(table: &mut TableBuilder<'_>, nat: &Nat, action: &[Expr]) -> Vec<Rule> {
     let Some(forward) = nat.forward() else {
         let paths = masqueraded_paths(table, nat);
         return paths
@@ -304,7 +308,7 @@ pub(super) fn forwarded_rules(table: &mut Table<'_>, nat: &Nat, action: &[Expr])
 }
 
 /// Adds a set with the targets of each IP version, and returns the matches for the forwarded connections to them.
-fn add_targets(table: &mut Table<'_>, forwards: &[Forward<'_>]) -> Vec<Vec<Expr>> {
+fn add_targets(table: &mut TableBuilder<'_>, forwards: &[Forward<'_>]) -> Vec<Vec<Expr>> {
     let mut matches = Vec::new();
     for family in Family::ALL {
         let targets = forwards.iter().filter_map(|(_, forward)| forward.address);
@@ -323,7 +327,7 @@ fn add_targets(table: &mut Table<'_>, forwards: &[Forward<'_>]) -> Vec<Vec<Expr>
     matches
 }
 
-fn masqueraded_paths<'a>(table: &mut Table<'_>, nat: &'a Nat) -> Vec<MasqueradedPath<'a>> {
+fn masqueraded_paths<'a>(table: &mut TableBuilder<'_>, nat: &'a Nat) -> Vec<MasqueradedPath<'a>> {
     let Some(masquerading) = nat.masquerading() else { return Vec::new() };
 
     let mut paths = Vec::new();
@@ -336,7 +340,7 @@ fn masqueraded_paths<'a>(table: &mut Table<'_>, nat: &'a Nat) -> Vec<Masqueraded
     paths
 }
 
-fn masquerading_rules(table: &mut Table<'_>, path: &MasqueradedPath<'_>) -> Vec<Rule> {
+fn masquerading_rules(table: &mut TableBuilder<'_>, path: &MasqueradedPath<'_>) -> Vec<Rule> {
     let MasqueradedPath { label, masquerading, family, conditions } = path;
     let mut rules = Vec::new();
 
@@ -356,7 +360,7 @@ fn masquerading_rules(table: &mut Table<'_>, path: &MasqueradedPath<'_>) -> Vec<
 /// Adds the chains that give packets a new source: for masquerading, and for the clients of a forward whose target would reply past
 /// this host.
 fn translate_sources(
-    table: &mut Table<'_>,
+    table: &mut TableBuilder<'_>,
     forwards: &[Forward<'_>],
     to_targets: &[Vec<Expr>],
     masqueraded: &[MasqueradedPath<'_>],
@@ -388,7 +392,11 @@ fn translate_sources(
 
 /// Clamps the MSS, because a tunnel or PPPoE has a smaller MTU, and a TCP connection hangs if the ICMP errors about that are lost. With a
 /// [`Guard`], the chain also drops the IPv4 packets that no NAT rule needs.
-fn add_forward_chain(table: &mut Table<'_>, to_targets: &[Vec<Expr>], masqueraded: &[MasqueradedPath<'_>]) {
+fn add_forward_chain(
+    table: &mut TableBuilder<'_>,
+    to_targets: &[Vec<Expr>],
+    masqueraded: &[MasqueradedPath<'_>],
+) {
     let mut rules = vec![Rule::new("clamp the MSS", vec![Expr::ClampMss])];
 
     if let Some(guard) = &table.options.nat.guard {
@@ -429,7 +437,7 @@ fn add_forward_chain(table: &mut Table<'_>, to_targets: &[Vec<Expr>], masquerade
 
 /// The matches for the later packets of connections that the guard has admitted. It must not accept every reply: if only one
 /// interface had forwarded before, the replies would complete a path that no rule names.
-fn known_connections(table: &Table<'_>, guard: &Guard) -> Vec<Vec<Expr>> {
+fn known_connections(table: &TableBuilder<'_>, guard: &Guard) -> Vec<Vec<Expr>> {
     let known = Expr::CtState(vec![CtState::Established, CtState::Related]);
     if !table.options.labels {
         return vec![vec![known]];
@@ -442,12 +450,12 @@ fn known_connections(table: &Table<'_>, guard: &Guard) -> Vec<Vec<Expr>> {
 }
 
 /// Labels the connection if the kernel can do that, and then runs the action.
-fn labelled(table: &Table<'_>, action: Expr) -> Vec<Expr> {
+fn labelled(table: &TableBuilder<'_>, action: Expr) -> Vec<Expr> {
     table.options.labels.then_some(Expr::SetLabel(OF_NAT)).into_iter().chain([action]).collect()
 }
 
 /// The conditions for the clients of a NAT during its time, for each IP version that has clients.
-fn clients(table: &mut Table<'_>, nat: &Nat) -> Vec<(Family, Conditions)> {
+fn clients(table: &mut TableBuilder<'_>, nat: &Nat) -> Vec<(Family, Conditions)> {
     let mut by_family = Vec::new();
     for family in Family::ALL {
         let nets = nat.clients(family);
@@ -467,9 +475,9 @@ fn clients(table: &mut Table<'_>, nat: &Nat) -> Vec<(Family, Conditions)> {
     by_family
 }
 
-/// Adds a chain without leading its drops to `samples`, as `Table::add_chain` would. That would also take samples of severed
+/// Adds a chain without leading its drops to `samples`, as `TableBuilder::add_chain` would. That would also take samples of severed
 /// connections, whose rule has no counter.
-pub(super) fn add_chain(table: &mut Table<'_>, name: &str, hook: Option<Hook>, rules: Vec<Rule>) {
+pub(super) fn add_chain(table: &mut TableBuilder<'_>, name: &str, hook: Option<Hook>, rules: Vec<Rule>) {
     let chain = Chain { hook, ..Chain::new(rules).with_interim(Interim::Whole) };
 
     table.ruleset.chains.insert(name.to_owned(), chain);

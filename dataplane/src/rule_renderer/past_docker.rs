@@ -16,7 +16,7 @@ use appliance_resources::packet::stage::{PolicyClass, Stage};
 
 use crate::nft::{CtState, Expr, Hook, HookPoint, Rule};
 use crate::policy::desired::{PolicyRule, Structure};
-use crate::rule_renderer::Table;
+use crate::rule_renderer::TableBuilder;
 use crate::rule_renderer::nat::{add_chain, forwarded_rules};
 use crate::rule_renderer::rule_matches::kernel_rules;
 
@@ -35,7 +35,7 @@ const PASSES: u8 = 98;
 /// A rule with the key of its policy.
 type KeyedRule<'a> = (&'a ResourceKey, &'a PolicyRule);
 
-pub(super) fn render(table: &mut Table<'_>) {
+pub(super) fn render(table: &mut TableBuilder<'_>) {
     let structure = table.structure;
     let forwarded = rules_with_option(structure, PolicyClass::Forward);
 
@@ -67,7 +67,7 @@ pub(super) fn render(table: &mut Table<'_>) {
 }
 
 /// Adds the chain that labels the new forwarded connections of the rules and of the NAT with the option.
-fn add_labelling_chain(table: &mut Table<'_>, name: &str, forwarded: &[KeyedRule<'_>]) {
+fn add_labelling_chain(table: &mut TableBuilder<'_>, name: &str, forwarded: &[KeyedRule<'_>]) {
     let structure = table.structure;
     let label = [Expr::SetLabel(PASSES), Expr::ret()];
 
@@ -91,7 +91,7 @@ fn add_labelling_chain(table: &mut Table<'_>, name: &str, forwarded: &[KeyedRule
 
 /// Adds the chains that label the new connections to published ports, before NAT. Such a connection goes to an address of the host, and
 /// is forwarded only if NAT sends it on. So the label opens no direct path to a container.
-fn add_chain_for_ports(table: &mut Table<'_>, of_ports: &[KeyedRule<'_>]) {
+fn add_chain_for_ports(table: &mut TableBuilder<'_>, of_ports: &[KeyedRule<'_>]) {
     if of_ports.is_empty() {
         return;
     }

@@ -13,7 +13,7 @@ use crate::nft::{Chain, Expr, Family, LogPrefix, Rule, RuleLabel, Set, SetKind};
 use crate::policy::rules::{PolicyRule, Rules, name_hash};
 use crate::rule_renderer::index::{Item, PartNames, divide};
 use crate::rule_renderer::rule_matches::kernel_rules;
-use crate::rule_renderer::{Table, ipvs, names, protected_host};
+use crate::rule_renderer::{TableBuilder, ipvs, names, protected_host};
 
 /// How long a limit counts as full after the last source for which it had no room. Monitoring needs some minutes to see it.
 const FULL_LIMIT_SECONDS: u32 = 600;
@@ -32,7 +32,7 @@ impl RuleChain {
     /// `allow` and `deny` are the actions of the stage. If nothing in the policy can reject a packet, all stages share the chain that
     /// drops.
     pub(super) fn new(
-        table: &Table<'_>,
+        table: &TableBuilder<'_>,
         rules: &Arc<Rules>,
         direction: PolicyType,
         allow: OnAllow,
@@ -43,7 +43,7 @@ impl RuleChain {
     }
 
     /// The jump to this chain. `policy_lists::add_chains` renders the chain later.
-    pub(super) fn jump(self, table: &mut Table<'_>) -> Expr {
+    pub(super) fn jump(self, table: &mut TableBuilder<'_>) -> Expr {
         let name = self.name();
         table.used.insert(name.clone(), self);
         Expr::jump(name)
@@ -55,7 +55,7 @@ impl RuleChain {
 }
 
 /// The kernel rules for one rule of a policy or profile.
-fn rule(table: &mut Table<'_>, chain: &RuleChain, index: usize) -> Vec<Rule> {
+fn rule(table: &mut TableBuilder<'_>, chain: &RuleChain, index: usize) -> Vec<Rule> {
     let (rules, rule) = (&chain.rules, &chain.rules.rules(chain.direction)[index]);
     let mut actions = actions(table, chain, rule);
     if let Some(to_limit) = limit(table, &rules.key, chain.direction, index, rule, &actions) {
@@ -67,12 +67,12 @@ fn rule(table: &mut Table<'_>, chain: &RuleChain, index: usize) -> Vec<Rule> {
 }
 
 /// The kernel rules for all rules of a policy or profile, in one sequence.
-pub(super) fn plain(table: &mut Table<'_>, chain: &RuleChain) -> Vec<Rule> {
+pub(super) fn plain(table: &mut TableBuilder<'_>, chain: &RuleChain) -> Vec<Rule> {
     (0..chain.rules.rules(chain.direction).len()).flat_map(|index| rule(table, chain, index)).collect()
 }
 
 /// The same, but many rules are divided into parts (`index`).
-pub(super) fn divided(table: &mut Table<'_>, chain: &RuleChain) -> Vec<Rule> {
+pub(super) fn divided(table: &mut TableBuilder<'_>, chain: &RuleChain) -> Vec<Rule> {
     let own = chain.rules.rules(chain.direction);
     let sizes = table.options.parts;
     if !sizes.divides(own.len()) {
@@ -102,7 +102,7 @@ pub(super) fn divided(table: &mut Table<'_>, chain: &RuleChain) -> Vec<Rule> {
 /// Adds the chain for the rate limit of a rule, and returns the verdict that goes there. `None` if the rule has no limit. The chain
 /// drops the new connections of a source that exceeds the limit, and runs `accept` for all other packets.
 pub(super) fn limit(
-    table: &mut Table<'_>,
+    table: &mut TableBuilder<'_>,
     key: &ResourceKey,
     direction: PolicyType,
     index: usize,
@@ -147,7 +147,7 @@ pub(super) fn limit(
 }
 
 /// The statements and the verdict of a rule.
-fn actions(table: &Table<'_>, chain: &RuleChain, rule: &PolicyRule) -> Vec<Expr> {
+fn actions(table: &TableBuilder<'_>, chain: &RuleChain, rule: &PolicyRule) -> Vec<Expr> {
     let settings = &table.structure.settings;
     let mut exprs = vec![Expr::Counter];
     match rule.action {

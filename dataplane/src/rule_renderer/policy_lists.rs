@@ -16,7 +16,7 @@ use crate::rule_renderer::cache::PieceId;
 use crate::rule_renderer::index::{self, Item, ItemPlace, ListUse, PartNames};
 use crate::rule_renderer::policy_chains::{self, RuleChain};
 use crate::rule_renderer::sections::Owner;
-use crate::rule_renderer::{Table, names};
+use crate::rule_renderer::{TableBuilder, names};
 
 /// Upper limit for the rules of an inlined policy, because each list has its own copy of them.
 const INLINED_RULES_MAX: usize = 4;
@@ -36,7 +36,7 @@ impl List<'_> {
     /// The rules for the chain `endpoint`. In a short list, they belong to the endpoint, and `label` makes their labels.
     pub(super) fn render(
         self,
-        table: &mut Table<'_>,
+        table: &mut TableBuilder<'_>,
         endpoint: &str,
         label: &dyn Fn(Purpose) -> RuleLabel,
     ) -> Vec<Rule> {
@@ -72,7 +72,7 @@ impl List<'_> {
     /// The rules for one section of a long list.
     fn section(
         self,
-        table: &mut Table<'_>,
+        table: &mut TableBuilder<'_>,
         names: PartNames<'_>,
         section: &[Arc<Rules>],
         inlines: bool,
@@ -102,24 +102,29 @@ impl List<'_> {
             && rules.iter().all(|rule| rule.action != Action::Log)
     }
 
-    fn jump(self, table: &mut Table<'_>, policy: &Arc<Rules>, label: &dyn Fn(Purpose) -> RuleLabel) -> Rule {
+    fn jump(
+        self,
+        table: &mut TableBuilder<'_>,
+        policy: &Arc<Rules>,
+        label: &dyn Fn(Purpose) -> RuleLabel,
+    ) -> Rule {
         let jump = self.chain(table, policy).jump(table);
         Rule::new(label(format!("{}: {}", policy.tier, words::object(&policy.key)).into()), vec![jump])
     }
 
-    fn chain(self, table: &Table<'_>, policy: &Arc<Rules>) -> RuleChain {
+    fn chain(self, table: &TableBuilder<'_>, policy: &Arc<Rules>) -> RuleChain {
         RuleChain::new(table, policy, self.stage.direction(), self.stage.allow, self.stage.deny)
     }
 }
 
 /// Adds the condition that no Pass rule has ended the tier.
-fn unless_passed(table: &Table<'_>, mut rule: Rule) -> Rule {
+fn unless_passed(table: &TableBuilder<'_>, mut rule: Rule) -> Rule {
     rule.exprs_mut().splice(..0, table.unless_passed(true));
     rule
 }
 
 /// Adds the chains of the policies and profiles that endpoints jump to.
-pub(super) fn add_chains(table: &mut Table<'_>) {
+pub(super) fn add_chains(table: &mut TableBuilder<'_>) {
     for (name, chain) in std::mem::take(&mut table.used) {
         table.cached(
             PieceId::Chain { name: name.clone(), allow: chain.allow },

@@ -16,7 +16,7 @@ use ipnet::IpNet;
 
 use crate::nft::{Chain, CtState, Element, Expr, Family, Interim, Op, Purpose, Rule, Set, SetKind, Side};
 use crate::policy::desired::Protected;
-use crate::rule_renderer::{Table, ipvs};
+use crate::rule_renderer::{TableBuilder, ipvs};
 
 /// The bit in the label of a connection that `published` has evaluated.
 const EVALUATED: u8 = 97;
@@ -33,7 +33,7 @@ const FOR_GUESTS: &str = "DNS and DHCP for guests";
 const PUBLISHED: &str = "published port";
 
 /// The first rules of a base chain.
-pub(super) fn before_dispatch(table: &Table<'_>, stage: Stage) -> Vec<Rule> {
+pub(super) fn before_dispatch(table: &TableBuilder<'_>, stage: Stage) -> Vec<Rule> {
     let mut rules = Vec::new();
     if let (Some(bit), Stage::Published | Stage::ForwardIngress) = (mark_bit(table), stage) {
         rules.push(Rule::new("clear the mark", vec![Expr::clear_mark(bit)]));
@@ -47,7 +47,7 @@ pub(super) fn before_dispatch(table: &Table<'_>, stage: Stage) -> Vec<Rule> {
 
 /// The rules that accept some packets before they reach the endpoint: those of the loopback interface, DNS and DHCP of guests, and
 /// those that another stage evaluates.
-pub(super) fn before_endpoint(table: &mut Table<'_>, stage: Stage) -> Vec<Rule> {
+pub(super) fn before_endpoint(table: &mut TableBuilder<'_>, stage: Stage) -> Vec<Rule> {
     let Some(Protected { scope, bridges, .. }) = &table.structure.protected else { return Vec::new() };
     let at = if stage.info().interface == InterfaceSide::Arriving { from } else { to };
     let mut rules = vec![Rule::new("loopback", vec![at(LOOPBACK), Expr::accept()])];
@@ -86,19 +86,19 @@ pub(super) fn before_endpoint(table: &mut Table<'_>, stage: Stage) -> Vec<Rule> 
 
 /// The expressions before the `goto` from `published` to the endpoint. They match an address of this host, and mark the connection as
 /// evaluated.
-pub(super) fn to_own_address(table: &Table<'_>) -> [Expr; 2] {
+pub(super) fn to_own_address(table: &TableBuilder<'_>) -> [Expr; 2] {
     [Expr::OwnDestination, mark_bit(table).map_or(Expr::SetLabel(EVALUATED), Expr::set_mark)]
 }
 
 /// Matches a translated connection that `published` has already evaluated. `None` if the host cannot tell.
-pub(super) fn was_published(table: &Table<'_>) -> Option<Vec<Expr>> {
+pub(super) fn was_published(table: &TableBuilder<'_>) -> Option<Vec<Expr>> {
     let has_label = table.structure.protected.is_some() && mark_bit(table).is_none();
 
     has_label.then(|| vec![Expr::Dnat, Expr::HasLabel(EVALUATED)])
 }
 
 /// The jump to the rules for the outgoing packets that no policy can deny.
-pub(super) fn needed_connections(table: &mut Table<'_>, host: &Protected) -> Option<Expr> {
+pub(super) fn needed_connections(table: &mut TableBuilder<'_>, host: &Protected) -> Option<Expr> {
     let udp = Expr::L4Proto { op: Op::Eq, protocol: UDP };
     let mut rules = Vec::new();
     for name in host.bridges.keys() {
@@ -115,7 +115,7 @@ pub(super) fn needed_connections(table: &mut Table<'_>, host: &Protected) -> Opt
 }
 
 /// Opens TCP to each resolver to which a failsafe port admits UDP, because a client repeats a query over TCP if the response is large.
-fn resolvers_over_tcp(table: &Table<'_>) -> Vec<Rule> {
+fn resolvers_over_tcp(table: &TableBuilder<'_>) -> Vec<Rule> {
     let mut rules = Vec::new();
     for net in table.options.always_open.resolvers.iter().copied().map(IpNet::from) {
         let admitting = table.structure.settings.failsafe_outbound.iter().filter(|open| {
@@ -139,7 +139,7 @@ fn resolvers_over_tcp(table: &Table<'_>) -> Vec<Rule> {
 }
 
 /// The jump to the rules that accept connections from the host to its containers.
-pub(super) fn own_containers(table: &mut Table<'_>, host: &Protected) -> Option<Expr> {
+pub(super) fn own_containers(table: &mut TableBuilder<'_>, host: &Protected) -> Option<Expr> {
     let rules =
         containers(host).map(|name| Rule::new("container of the host", vec![to(name), Expr::accept()]));
     jump_unless_empty(table, OWN_CONTAINERS, rules.collect())
@@ -153,7 +153,7 @@ pub(super) fn bridged_discovery() -> Vec<Expr> {
 }
 
 /// The last rules of the endpoint in `forward-ingress`.
-pub(super) fn end_of_forwarding(table: &mut Table<'_>, host: &Protected) -> Vec<Rule> {
+pub(super) fn end_of_forwarding(table: &mut TableBuilder<'_>, host: &Protected) -> Vec<Rule> {
     if !host.scope.closes_forwarding {
         return close_containers(table, host);
     }
@@ -169,7 +169,7 @@ pub(super) fn end_of_forwarding(table: &mut Table<'_>, host: &Protected) -> Vec<
 
 /// The rules that drop packets which are addressed directly to a container. Without them, a neighbour with a route to the container's
 /// address could avoid the policy for a published port.
-fn close_containers(table: &mut Table<'_>, host: &Protected) -> Vec<Rule> {
+fn close_containers(table: &mut TableBuilder<'_>, host: &Protected) -> Vec<Rule> {
     let admitted = host.bridges.iter().filter(|(_, bridge)| host.scope.reaches_containers(**bridge));
     let accept_from = |name: &String| Rule::new("from a guest", vec![from(name), Expr::accept()]);
     let send_to = |chain: &str, name: &String| Rule::new("to a container", vec![to(name), Expr::goto(chain)]);
@@ -191,12 +191,12 @@ fn close_containers(table: &mut Table<'_>, host: &Protected) -> Vec<Rule> {
 
 /// The bit of the packet mark that replaces the conntrack label. `None` if the label is used. Closed forwarding always uses the label,
 /// because the bit is cleared before its rules run.
-fn mark_bit(table: &Table<'_>) -> Option<u32> {
+fn mark_bit(table: &TableBuilder<'_>) -> Option<u32> {
     let uses_label = table.options.labels || table.structure.protected.as_ref()?.scope.closes_forwarding;
     if uses_label { None } else { Some(table.structure.settings.marks.translated) }
 }
 
-fn jump_unless_empty(table: &mut Table<'_>, name: &str, rules: Vec<Rule>) -> Option<Expr> {
+fn jump_unless_empty(table: &mut TableBuilder<'_>, name: &str, rules: Vec<Rule>) -> Option<Expr> {
     if rules.is_empty() {
         return None;
     }

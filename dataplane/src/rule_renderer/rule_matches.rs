@@ -19,14 +19,14 @@ use crate::rule_renderer::alternatives::{self, Conditions};
 use crate::rule_renderer::link_local::{self, Variant};
 use crate::rule_renderer::shared_lookups::SetLookup;
 use crate::rule_renderer::timers::End;
-use crate::rule_renderer::{Table, names};
+use crate::rule_renderer::{TableBuilder, names};
 
 /// More networks get a set. The kernel refuses rules with more than 128 expressions, and the comparison with a prefix needs three.
 const COMPARED_SOURCES_MAX: usize = 16;
 
 /// The kernel rules that run `action` for the packets of a policy rule. Adds sets for address lists to the table.
 pub(crate) fn kernel_rules(
-    table: &mut Table<'_>,
+    table: &mut TableBuilder<'_>,
     rule: &PolicyRule,
     label: &RuleLabel,
     action: &[Expr],
@@ -48,7 +48,7 @@ fn icmp_protocol(family: Family) -> u8 {
 }
 
 /// Whether the rule can match a packet of this family.
-fn can_match(table: &Table<'_>, rule: &PolicyRule, family: Family) -> bool {
+fn can_match(table: &TableBuilder<'_>, rule: &PolicyRule, family: Family) -> bool {
     let filtered = family == Family::V4 || table.structure.settings.ipv6;
     let named = rule.family.is_none_or(|only| only == family);
     let lists =
@@ -104,7 +104,7 @@ fn reads_addresses(rule: &PolicyRule) -> bool {
 
 /// The kernel rules for one family, or for both if `family` is `None`.
 fn for_family(
-    table: &mut Table<'_>,
+    table: &mut TableBuilder<'_>,
     rule: &PolicyRule,
     family: Option<Family>,
     label: &RuleLabel,
@@ -132,7 +132,7 @@ fn for_family(
 /// The conditions for the destination that the client has dialled. Connection tracking remembers it. A packet without a tracked
 /// connection, as most of IPVS are, still has it in its header.
 fn before_nat(
-    table: &mut Table<'_>,
+    table: &mut TableBuilder<'_>,
     rule: &PolicyRule,
     family: Family,
     variants: [&Variant; 2],
@@ -161,7 +161,7 @@ fn before_nat(
 
 /// The conditions for one variant of the source and one of the destination.
 fn conditions(
-    table: &mut Table<'_>,
+    table: &mut TableBuilder<'_>,
     rule: &PolicyRule,
     family: Option<Family>,
     variants: [&Variant; 2],
@@ -241,7 +241,7 @@ fn conditions(
 
 /// The match for the timer of a local rule (`timers`). A match of the family must follow it, or nft 1.1 refuses addresses and
 /// rejections in the same rule.
-fn timer(table: &Table<'_>, rule: &PolicyRule) -> Option<Expr> {
+fn timer(table: &TableBuilder<'_>, rule: &PolicyRule) -> Option<Expr> {
     match End::decode(table, rule.options.expires?) {
         End::At(_) => None,
         timer @ End::Timer(_) => Some(timer.not_reached()),
@@ -249,7 +249,7 @@ fn timer(table: &Table<'_>, rule: &PolicyRule) -> Option<Expr> {
 }
 
 /// The time in which a rule applies. On a host whose clock is not set, a rule that can admit packets counts as expired.
-fn lifetime(table: &Table<'_>, rule: &PolicyRule) -> Vec<Expr> {
+fn lifetime(table: &TableBuilder<'_>, rule: &PolicyRule) -> Vec<Expr> {
     let end = rule.options.expires.map(|end| End::decode(table, end));
     let Some(end @ End::At(_)) = end else { return Vec::new() };
 
@@ -271,7 +271,7 @@ fn icmp_matches(icmp: Option<IcmpMatch>, not_icmp: Option<IcmpMatch>, family: Fa
 
 /// The alternatives for the ports of one side. There are none if the rule is for every port.
 fn port_alternatives(
-    table: &Table<'_>,
+    table: &TableBuilder<'_>,
     side: Side,
     family: Option<Family>,
     entity: &EntityMatch,
@@ -302,7 +302,7 @@ fn numeric(ports: &[PortRange]) -> Vec<Vec<PortRange>> {
 }
 
 /// Matches the addresses of DNS names. The set is empty here, and `crate::dns` fills it.
-fn by_name(table: &mut Table<'_>, side: Side, family: Family, domains: &Domains) -> Expr {
+fn by_name(table: &mut TableBuilder<'_>, side: Side, family: Family, domains: &Domains) -> Expr {
     let (name, set) = match side {
         Side::Source => {
             (names::followed(domains, family), Set::new(SetKind::Addresses(family), Elements::new()))
@@ -313,17 +313,17 @@ fn by_name(table: &mut Table<'_>, side: Side, family: Family, domains: &Domains)
     Expr::AddressSet { side, op: Op::Eq, family, set: name }
 }
 
-fn named_ports(table: &Table<'_>, side: Side, family: Family, op: Op, id: &SetId) -> Expr {
+fn named_ports(table: &TableBuilder<'_>, side: Side, family: Family, op: Op, id: &SetId) -> Expr {
     Expr::AddressPortSet { side, op, family, set: set_name(table, id, family) }
 }
 
 /// The kernel sets that together have the addresses of a selector.
-pub(super) fn selector_sets(table: &Table<'_>, id: &SetId, family: Family) -> Vec<String> {
+pub(super) fn selector_sets(table: &TableBuilder<'_>, id: &SetId, family: Family) -> Vec<String> {
     let shared = table.structure.shared.get(id).into_iter().flat_map(|shared| shared.get(family));
     [id].into_iter().chain(shared).map(|id| set_name(table, id, family)).collect()
 }
 
-fn set_name(table: &Table<'_>, id: &SetId, family: Family) -> String {
+fn set_name(table: &TableBuilder<'_>, id: &SetId, family: Family) -> String {
     // The structure has every set of its rules. If one were missing, the kernel would refuse this name and not
     // enforce a part of the rule.
     let kinds = table.structure.sets.get(id);
@@ -332,7 +332,7 @@ fn set_name(table: &Table<'_>, id: &SetId, family: Family) -> String {
 
 /// Matches the sources outside of `nets`, which are all of this family. Few networks are compared without a set, so that the interim
 /// ruleset can keep the rule.
-pub(super) fn other_sources(table: &mut Table<'_>, family: Family, nets: &[IpNet]) -> Vec<Expr> {
+pub(super) fn other_sources(table: &mut TableBuilder<'_>, family: Family, nets: &[IpNet]) -> Vec<Expr> {
     if nets.len() > COMPARED_SOURCES_MAX {
         return Vec::from_iter(addresses(table, Side::Source, family, Op::NotEq, &outermost(nets)));
     }
@@ -340,13 +340,24 @@ pub(super) fn other_sources(table: &mut Table<'_>, family: Family, nets: &[IpNet
 }
 
 /// Matches the addresses in `nets`, which are all of this family and can overlap. No match is needed for the whole family.
-pub(super) fn in_nets(table: &mut Table<'_>, side: Side, family: Family, nets: &[IpNet]) -> Option<Expr> {
+pub(super) fn in_nets(
+    table: &mut TableBuilder<'_>,
+    side: Side,
+    family: Family,
+    nets: &[IpNet],
+) -> Option<Expr> {
     addresses(table, side, family, Op::Eq, &outermost(nets))
 }
 
 /// Matches a list of nets: by comparison if there is one net of this family, by a named set if there are several. No
 /// match is needed for the whole family.
-fn addresses(table: &mut Table<'_>, side: Side, family: Family, op: Op, nets: &[IpNet]) -> Option<Expr> {
+fn addresses(
+    table: &mut TableBuilder<'_>,
+    side: Side,
+    family: Family,
+    op: Op,
+    nets: &[IpNet],
+) -> Option<Expr> {
     let nets: Vec<IpNet> = nets.iter().filter(|net| Family::of(net) == family).copied().collect();
     match nets.as_slice() {
         [] => None,

@@ -18,7 +18,7 @@ use sha2::{Digest as _, Sha256};
 use crate::nft::{
     Chain, Expr, Family, Interim, LogPrefix, Op, Per, Purpose, RateLimit, Rule, Set, SetKind, Verdict,
 };
-use crate::rule_renderer::{Table, names, trial_rules};
+use crate::rule_renderer::{TableBuilder, names, trial_rules};
 
 /// The chains that end denied packets.
 pub(crate) const DENIED: &str = "denied";
@@ -75,7 +75,7 @@ pub(super) fn redirect(rule: &mut Rule, takes_samples: bool) {
 }
 
 /// Adds the chains to which [`redirect`] has led rules.
-pub(super) fn render(table: &mut Table<'_>) {
+pub(super) fn render(table: &mut TableBuilder<'_>) {
     let goes_to = |name: &str| {
         let end = Expr::goto(name);
         table
@@ -100,7 +100,7 @@ pub(super) fn render(table: &mut Table<'_>) {
 }
 
 /// Adds the chain in which denied packets end: it takes a sample, and then runs the rules in `end`.
-fn add_last_chain(table: &mut Table<'_>, name: &'static str, end: Vec<Vec<Expr>>) {
+fn add_last_chain(table: &mut TableBuilder<'_>, name: &'static str, end: Vec<Vec<Expr>>) {
     let mut rules = Vec::new();
     if table.options.samples {
         rules.push(Rule::new(Purpose::AllDenied, vec![Expr::Counter, logging_chain(table, OF_DENIED)]));
@@ -112,12 +112,12 @@ fn add_last_chain(table: &mut Table<'_>, name: &'static str, end: Vec<Vec<Expr>>
 
 /// The expressions that send a sample of a new connection to the node. The node cannot read these from connection tracking, which
 /// forgets a connection to a closed port at once.
-pub(super) fn of_new_connection(table: &mut Table<'_>) -> Option<Vec<Expr>> {
+pub(super) fn of_new_connection(table: &mut TableBuilder<'_>) -> Option<Vec<Expr>> {
     table.options.samples.then(|| vec![Expr::FirstPacket, logging_chain(table, OF_NEW)])
 }
 
 /// Adds the chain that logs samples with this prefix, and returns the jump to it.
-fn logging_chain(table: &mut Table<'_>, prefix: &str) -> Expr {
+fn logging_chain(table: &mut TableBuilder<'_>, prefix: &str) -> Expr {
     let name = format!("{SAMPLE}{prefix}");
 
     let mut rules = Vec::new();

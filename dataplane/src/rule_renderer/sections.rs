@@ -16,7 +16,7 @@ use crate::policy::desired::{PolicyList, Rules};
 use crate::policy::policy_list::Chunk;
 use crate::rule_renderer::cache::PieceId;
 use crate::rule_renderer::index::{ListUse, PartNames};
-use crate::rule_renderer::{Table, names};
+use crate::rule_renderer::{TableBuilder, names};
 
 /// A run is long if it has at least a third of its section. Each separated run costs a packet up to two more lookups.
 const LONG_RUN_DIVISOR: usize = 3;
@@ -43,7 +43,7 @@ pub(super) struct Owner<'a> {
     pub(super) endpoint: &'a str,
 }
 
-impl Table<'_> {
+impl TableBuilder<'_> {
     /// The rules for a list that is not empty. `render` gets the names for its parts, and one section.
     pub(super) fn in_sections(
         &mut self,
@@ -81,7 +81,7 @@ impl Table<'_> {
     }
 }
 
-/// The arguments of [`Table::in_sections`].
+/// The arguments of [`TableBuilder::in_sections`].
 struct LongList<'a, 't> {
     list: &'a PolicyList,
     list_use: &'a ListUse,
@@ -89,14 +89,14 @@ struct LongList<'a, 't> {
     render: &'a RenderSection<'a, 't>,
 }
 
-type RenderSection<'a, 't> = dyn Fn(&mut Table<'t>, PartNames<'_>, &[Arc<Rules>]) -> Vec<Rule> + 'a;
+type RenderSection<'a, 't> = dyn Fn(&mut TableBuilder<'t>, PartNames<'_>, &[Arc<Rules>]) -> Vec<Rule> + 'a;
 
 impl<'t> LongList<'_, 't> {
     /// Renders the whole list. It finds the sections from the chunks alone, so it need not read the policies of a section that another
     /// list has too.
-    fn whole(&self, table: &mut Table<'t>, chunks: &[Arc<Chunk>]) -> Vec<Rule> {
+    fn whole(&self, table: &mut TableBuilder<'t>, chunks: &[Arc<Chunk>]) -> Vec<Rule> {
         let sizes = table.options.parts;
-        let render = |table: &mut Table<'t>, chunks: &[Arc<Chunk>]| self.chunks(table, chunks);
+        let render = |table: &mut TableBuilder<'t>, chunks: &[Arc<Chunk>]| self.chunks(table, chunks);
         sizes
             .sections(chunks, |chunk| chunk.policies().len(), |chunk| chunk.policies()[0].name_hash)
             .flat_map(|chunks| table.once(|all| &mut all.by_chunks, chunks, self.list_use, render))
@@ -104,7 +104,7 @@ impl<'t> LongList<'_, 't> {
     }
 
     /// Renders the chunks of one section. With the small sizes of tests, they can be several sections.
-    fn chunks(&self, table: &mut Table<'t>, chunks: &[Arc<Chunk>]) -> Vec<Rule> {
+    fn chunks(&self, table: &mut TableBuilder<'t>, chunks: &[Arc<Chunk>]) -> Vec<Rule> {
         let policies = Vec::from_iter(chunks.iter().flat_map(|chunk| chunk.policies()).cloned());
         let sections = table.options.parts.sections(&policies, |_| 1, |policy| policy.name_hash);
         sections.flat_map(|section| self.section(table, section)).collect()
@@ -112,7 +112,7 @@ impl<'t> LongList<'_, 't> {
 
     /// Renders one section, piece by piece. The first section that renders a piece takes the name for all its pieces, and later
     /// sections with that name are variants.
-    fn section(&self, table: &mut Table<'t>, section: &[Arc<Rules>]) -> Vec<Rule> {
+    fn section(&self, table: &mut TableBuilder<'t>, section: &[Arc<Rules>]) -> Vec<Rule> {
         let LongList { list, list_use, owner, render } = *self;
 
         // A new policy often becomes the first of its list. So the name of the first section does not depend on its first policy.
@@ -120,7 +120,7 @@ impl<'t> LongList<'_, 't> {
         let name = if is_first { owner.tier.clone() } else { names::section(&owner.tier, &section[0].key) };
 
         let mut has_name = false;
-        let mut render_piece = |table: &mut Table<'t>, piece: &[Arc<Rules>]| {
+        let mut render_piece = |table: &mut TableBuilder<'t>, piece: &[Arc<Rules>]| {
             has_name = has_name || table.sections.owners.insert(name.clone());
             let names = match has_name {
                 true => PartNames::of(&name),

@@ -8,10 +8,10 @@ use appliance_resources::packet::TCP;
 use appliance_resources::packet::stage::Stage;
 
 use crate::nft::{Chain, Expr, Op, Rule};
-use crate::rule_renderer::Table;
+use crate::rule_renderer::TableBuilder;
 use crate::rule_renderer::base_chains::hook;
 
-pub(super) fn render(table: &mut Table<'_>) {
+pub(super) fn render(table: &mut TableBuilder<'_>) {
     add_chain(table, "severed-forward", Stage::ForwardEgress);
     let structure = table.structure;
     // The chain for input is not needed if the endpoint `*` covers all interfaces and no endpoint only observes. Each packet then meets the
@@ -23,10 +23,10 @@ pub(super) fn render(table: &mut Table<'_>) {
 }
 
 /// Adds a base chain just after `last`, the last stage of its hook, so that an endpoint can reject the packet first.
-fn add_chain(table: &mut Table<'_>, name: &str, last: Stage) {
+fn add_chain(table: &mut TableBuilder<'_>, name: &str, last: Stage) {
     let mut hook = hook(table, last);
     hook.priority += 1;
     let exprs = vec![Expr::Severed, Expr::L4Proto { op: Op::Eq, protocol: TCP }, Expr::drop()];
-    // `Table::add_chain` would add the chains and sets for samples to a host without any policy.
+    // `TableBuilder::add_chain` would add the chains and sets for samples to a host without any policy.
     table.ruleset.chains.insert(name.to_owned(), Chain::base(hook, vec![Rule::new("severed", exprs)]));
 }

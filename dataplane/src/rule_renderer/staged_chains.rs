@@ -20,7 +20,7 @@ use crate::policy::rules::{Rules, name_hash};
 use crate::rule_renderer::index::{Item, ItemPlace, ListUse, divide};
 use crate::rule_renderer::rule_matches::kernel_rules;
 use crate::rule_renderer::sections::Owner;
-use crate::rule_renderer::{Table, names};
+use crate::rule_renderer::{TableBuilder, names};
 
 /// The chains of one endpoint in one stage.
 #[derive(Clone)]
@@ -33,7 +33,7 @@ pub(super) struct Staged {
 
 /// Adds the chains that count for an endpoint in one stage. `None` if no staged policy has an effect there.
 pub(super) fn render<'a>(
-    table: &mut Table<'a>,
+    table: &mut TableBuilder<'a>,
     stage: Stage,
     key: &ResourceKey,
     endpoint: &'a Endpoint,
@@ -65,7 +65,7 @@ pub(super) fn render<'a>(
 
 /// Adds one chain for each tier.
 fn tier_chains<'a>(
-    table: &mut Table<'a>,
+    table: &mut TableBuilder<'a>,
     stage: Stage,
     key: &ResourceKey,
     tiers: Vec<&'a EndpointTier>,
@@ -125,11 +125,11 @@ impl TierChain {
     }
 
     /// Whether the list has enough rules to be divided into parts. It stops counting at that number.
-    fn is_long(&self, table: &Table<'_>, list: &PolicyList) -> bool {
+    fn is_long(&self, table: &TableBuilder<'_>, list: &PolicyList) -> bool {
         (1..).zip(self.deciding(list.iter())).any(|(count, _)| table.options.parts.divides(count))
     }
 
-    fn divided(&self, table: &mut Table<'_>, list: &PolicyList, owner: &Owner<'_>) -> Vec<Rule> {
+    fn divided(&self, table: &mut TableBuilder<'_>, list: &PolicyList, owner: &Owner<'_>) -> Vec<Rule> {
         table.in_sections(
             list,
             &ListUse::Count { direction: self.direction, is_last: self.is_last },
@@ -163,7 +163,7 @@ impl TierChain {
 
     /// The kernel rules for one rule. They count the packet if a staged policy denies it, and mark it as decided if later rules must be
     /// skipped.
-    fn rule(&self, table: &mut Table<'_>, (policy, index): RuleOf<'_>, place: ItemPlace) -> Vec<Rule> {
+    fn rule(&self, table: &mut TableBuilder<'_>, (policy, index): RuleOf<'_>, place: ItemPlace) -> Vec<Rule> {
         let rule = &policy.rules(self.direction)[index];
         let mut action =
             Vec::from_iter((rule.action == Action::Deny && policy.is_staged()).then_some(Expr::Counter));
@@ -175,7 +175,7 @@ impl TierChain {
     }
 
     /// Adds rules that return for the packets that a profile allows or denies, because no staged policy is the cause of that verdict.
-    fn profiles(&mut self, table: &mut Table<'_>, profiles: &[ProfileRef]) {
+    fn profiles(&mut self, table: &mut TableBuilder<'_>, profiles: &[ProfileRef]) {
         for rule in
             profiles.iter().filter_map(ProfileRef::rules).flat_map(|rules| rules.rules(self.direction))
         {
@@ -187,7 +187,7 @@ impl TierChain {
 
     /// Adds the end of a tier that denies by default. If all its policies are staged, it denies a packet only because of them, so the
     /// packet counts for each.
-    fn deny_at_the_end(&mut self, table: &Table<'_>, tier: &EndpointTier) {
+    fn deny_at_the_end(&mut self, table: &TableBuilder<'_>, tier: &EndpointTier) {
         let policies = tier.policies(self.direction);
         if policies.iter().all(|policy| policy.is_staged()) {
             let end = Purpose::EndOfTier(tier.name.clone());
@@ -215,6 +215,6 @@ fn item_name((policy, index): RuleOf<'_>) -> String {
 }
 
 /// Marks a packet as decided.
-fn decided(table: &Table<'_>) -> Expr {
+fn decided(table: &TableBuilder<'_>) -> Expr {
     Expr::set_mark(table.structure.settings.marks.pass)
 }

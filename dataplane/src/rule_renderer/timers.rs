@@ -9,7 +9,7 @@ use appliance_resources::AnyResource;
 use appliance_resources::expiry::{EXPIRES, Time};
 
 use crate::nft::{Expr, Set, SetKind};
-use crate::rule_renderer::Table;
+use crate::rule_renderer::TableBuilder;
 
 /// When a rule or a block stops applying.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub(super) enum End {
 
 impl End {
     /// Reads the end that the calculation has found for a rule or a block.
-    pub(super) fn decode(table: &Table<'_>, end: Time) -> End {
+    pub(super) fn decode(table: &TableBuilder<'_>, end: Time) -> End {
         match u16::try_from(end.0) {
             Ok(timer) if table.options.timers.contains(&timer) => End::Timer(timer),
             _ => End::At(end),
@@ -66,7 +66,7 @@ pub(crate) fn set(timer: u16) -> String {
 }
 
 /// Adds the sets of all timers.
-pub(super) fn render(table: &mut Table<'_>) {
+pub(super) fn render(table: &mut TableBuilder<'_>) {
     for timer in &table.options.timers {
         table.add_set(set(*timer), Set::timed(SetKind::Families));
     }

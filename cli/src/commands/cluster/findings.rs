@@ -8,7 +8,7 @@ use appliance_resources::host::state::{GapKind, HostState, Protection};
 use time::format_description::well_known::Rfc3339;
 use time::{Duration, OffsetDateTime};
 
-use crate::enforcement::node_reports::Report;
+use crate::enforcement::node_reports::NodeReport;
 
 /// A node repairs its rules when another program has changed them. Fewer repairs than this are not reported, because a restart of another
 /// firewall can cause them.
@@ -18,7 +18,11 @@ const REPAIRS_MIN: u64 = 3;
 const REPAIRS_RECENT: Duration = Duration::HOUR;
 
 /// One line for each member whose protection needs an operator, and for each whose rules another program overrules or keeps changing.
-pub(crate) fn of_reports(status: &ClusterStatus, reports: &[Report], now: OffsetDateTime) -> Vec<Message> {
+pub(crate) fn of_reports(
+    status: &ClusterStatus,
+    reports: &[NodeReport],
+    now: OffsetDateTime,
+) -> Vec<Message> {
     let mut findings = Vec::new();
     for member in &status.members {
         let Some(state) = &member.host_state else { continue };
@@ -108,7 +112,7 @@ fn protection(host: &str, state: &HostState) -> Option<Message> {
 }
 
 /// The finding about another program that keeps changing the rules of a host.
-fn drift(report: &Report, now: OffsetDateTime) -> Option<Message> {
+fn drift(report: &NodeReport, now: OffsetDateTime) -> Option<Message> {
     let node = &report.node;
     let drift = &report.drift;
     let last = OffsetDateTime::parse(drift.last_repair.as_deref()?, &Rfc3339).ok()?;
@@ -125,7 +129,7 @@ fn drift_counts_if_it_is_repeated_and_recent() {
     let now = time::macros::datetime!(2027-01-01 12:00 UTC);
     let finds = |repairs: u64, at: &str| {
         let status = serde_json::json!({"status": {"drift": {"repairs": repairs, "lastRepair": format!("2027-01-01T{at}:00Z")}}});
-        drift(&Report::read(&status), now).is_some()
+        drift(&NodeReport::read(&status), now).is_some()
     };
     assert_eq!([finds(3, "11:30"), finds(2, "11:30"), finds(30, "10:30")], [true, false, false]);
 }

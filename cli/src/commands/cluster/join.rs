@@ -26,7 +26,7 @@ use crate::client::route::DryRunOnly;
 use crate::cluster_status;
 use crate::config::{DEFAULT_PORT, DEFAULT_SOCKET};
 use crate::enforcement::host_states;
-use crate::enforcement::node_reports::Report;
+use crate::enforcement::node_reports::NodeReport;
 use crate::environment::Environment;
 use crate::environment::offline::StoppedChange;
 use crate::error::ClientError;
@@ -327,7 +327,7 @@ async fn wait_until_following(
             return Ok(status);
         }
 
-        let report = Report::read(&client.get(&report_path).await.unwrap_or_default());
+        let report = NodeReport::read(&client.get(&report_path).await.unwrap_or_default());
         let Some(LostChanges { opens, closes_ssh, .. }) = report.lost_changes.as_deref() else { continue };
         // An older node reports neither what would open nor a consent.
         if !opens.is_empty()

@@ -17,7 +17,7 @@ use crate::cluster_status::advice::advice_for_check;
 use crate::cluster_status::read;
 use crate::console::printout::{OutputFormat, Printout};
 use crate::enforcement::host_states;
-use crate::enforcement::node_reports::{self, Report, not_enforced, unreported_endpoints};
+use crate::enforcement::node_reports::{self, NodeReport, not_enforced, unreported_endpoints};
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
@@ -186,9 +186,9 @@ fn idle_rules(status: &ClusterStatus, are_problems: bool) -> impl Iterator<Item 
 
 /// The reports of the nodes, and one line for each object that they do not enforce. The member reads them from its local copy, which needs
 /// no quorum.
-async fn read_reports(client: &Client, status: &ClusterStatus) -> (Vec<Report>, Vec<Message>) {
+async fn read_reports(client: &Client, status: &ClusterStatus) -> (Vec<NodeReport>, Vec<Message>) {
     let (reports, endpoints) = match host_states::reports_and_endpoints(client).await {
-        Ok((reports, endpoints)) => (Report::read_list(&reports), endpoints),
+        Ok((reports, endpoints)) => (NodeReport::read_list(&reports), endpoints),
         Err(error) => {
             return (Vec::new(), vec![format!("cannot read which objects are not enforced: {error}").into()]);
         }

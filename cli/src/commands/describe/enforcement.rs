@@ -8,13 +8,13 @@ use serde_json::Value;
 
 use super::relations::{self, Objects, id};
 use super::{block, line};
-use crate::enforcement::node_reports::{self, Entry, NotEnforced, Report};
+use crate::enforcement::node_reports::{self, EndpointEntry, NodeReport, NotEnforced};
 use crate::object::{self, text};
 use crate::output::table::Table;
 
 /// The reports of all nodes.
 pub(super) struct Reports {
-    reports: Vec<Report>,
+    reports: Vec<NodeReport>,
     refused: Vec<NotEnforced>,
 }
 
@@ -28,7 +28,7 @@ struct Enforcement {
 
 impl Reports {
     pub(super) fn new(list: &Value) -> Reports {
-        let reports = Report::read_list(list);
+        let reports = NodeReport::read_list(list);
         let refused = node_reports::not_enforced(&reports);
         Reports { reports, refused }
     }
@@ -79,7 +79,7 @@ impl Reports {
     /// What a staged policy would have denied on each node.
     pub(super) fn staged(&self, policy: &ResourceKey) -> Vec<Vec<String>> {
         let policy = policy.to_string();
-        let row = |report: &Report| {
+        let row = |report: &NodeReport| {
             let entry = report.staged.iter().find(|entry| {
                 node_reports::object_id(&entry.kind, entry.namespace.as_deref(), &entry.name) == policy
             })?;
@@ -151,11 +151,11 @@ impl Reports {
     }
 
     /// What a node reports about an endpoint.
-    fn entry(&self, node: &str, endpoint: &str) -> Option<&Entry> {
+    fn entry(&self, node: &str, endpoint: &str) -> Option<&EndpointEntry> {
         self.report(node)?.endpoints.iter().find(|entry| entry.id() == endpoint)
     }
 
-    fn report(&self, node: &str) -> Option<&Report> {
+    fn report(&self, node: &str) -> Option<&NodeReport> {
         self.reports.iter().find(|report| report.node == node)
     }
 }
@@ -172,7 +172,7 @@ impl Enforcement {
 
 /// Whether a reported endpoint lists the policy, as `TIER/POLICY`, or the profile. If the node has too many policies to list them, every
 /// policy counts, because the caller has already matched its selector.
-fn applies(reported: &Entry, policy: &Value) -> bool {
+fn applies(reported: &EndpointEntry, policy: &Value) -> bool {
     let name = object::name(policy);
     let tier = match text(policy, "/spec/tier") {
         tier if tier.is_empty() => "default".to_string(),

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::client::Client;
 use crate::client::api_path::collection_path;
-use crate::enforcement::node_reports::Report;
+use crate::enforcement::node_reports::NodeReport;
 use crate::error::ClientError;
 use crate::object::{self, text};
 
@@ -104,7 +104,7 @@ fn workload_endpoint(object: &Value, states: &States) -> Endpoint {
 
 /// Collects the states of all endpoints from the NodeReports.
 fn states(reports: &[Value]) -> States {
-    let entries = reports.iter().flat_map(|report| Report::read(report).endpoints);
+    let entries = reports.iter().flat_map(|report| NodeReport::read(report).endpoints);
     entries.map(|entry| (entry.id(), entry.state)).collect()
 }
 

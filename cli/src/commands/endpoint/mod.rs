@@ -8,14 +8,14 @@ mod parse;
 mod profile;
 mod show;
 
-use crate::args::{ENDPOINT_USAGE, Endpoint};
+use crate::args::{ENDPOINT_USAGE, EndpointArgs};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::boxed_table;
 
 use parse::Action;
 
-pub(crate) async fn run(args: &Endpoint, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+pub(crate) async fn run(args: &EndpointArgs, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let Some(action) = parse::parse(args) else { return Err(format!("Usage: {ENDPOINT_USAGE}").into()) };
     match action {
         Action::Show { filter, detailed } => {

@@ -4,7 +4,7 @@
 //! `endpoint show profile show` is valid.
 
 use super::list::Filter;
-use crate::args::Endpoint;
+use crate::args::EndpointArgs;
 
 /// The change of an endpoint's profiles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub(super) enum Action {
 }
 
 /// Parses the arguments. `None` is a usage error.
-pub(super) fn parse(args: &Endpoint) -> Option<Action> {
+pub(super) fn parse(args: &EndpointArgs) -> Option<Action> {
     // As in the Python calicoctl, an empty filter matches everything.
     let given = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
     let filter = |endpoint: Option<String>| Filter {
@@ -57,7 +57,7 @@ mod tests {
 
     fn parse_line(line: &str) -> Option<Action> {
         let words = line.split_whitespace().map(str::to_string).collect();
-        parse(&Endpoint { words, host: Some("host1".to_string()), ..Endpoint::default() })
+        parse(&EndpointArgs { words, host: Some("host1".to_string()), ..EndpointArgs::default() })
     }
 
     fn filter(endpoint: Option<&str>) -> Filter {

@@ -3,7 +3,7 @@
 
 use appliance_resources::command::{BlockSpec, CommandSpec, UnblockSpec};
 
-use super::send::Command;
+use super::send::PendingCommand;
 use super::{list, queue};
 use crate::args::firewall::{Block, Unblock};
 use crate::environment::Environment;
@@ -31,7 +31,7 @@ pub(crate) async fn block(args: &Block, env: &mut Environment) -> Result<ExitSta
     } else {
         spec.block = Some(block);
     }
-    let command = Command::new(env, spec)?;
+    let command = PendingCommand::new(env, spec)?;
     if args.queue {
         return queue::add(command, env, &args.change).await;
     }
@@ -42,7 +42,7 @@ pub(crate) async fn unblock(args: &Unblock, env: &mut Environment) -> Result<Exi
     let unblock =
         UnblockSpec { addresses: args.addresses.clone(), list: args.list.clone(), by: args.by.clone() };
     let spec = CommandSpec { unblock: Some(unblock), local: args.local, ..CommandSpec::default() };
-    let command = Command::new(env, spec)?;
+    let command = PendingCommand::new(env, spec)?;
     if args.queue {
         return queue::add(command, env, &args.change).await;
     }

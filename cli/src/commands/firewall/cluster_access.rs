@@ -5,7 +5,7 @@
 use appliance_resources::command::{ClusterPortsSpec, CommandSpec};
 
 use super::protect::read_consent;
-use super::send::Command;
+use super::send::PendingCommand;
 use crate::args::firewall::ClusterAccess;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
@@ -17,7 +17,7 @@ pub(super) fn spec(args: &ClusterAccess) -> ClusterPortsSpec {
 
 pub(crate) async fn run(args: &ClusterAccess, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let mut command =
-        Command::new(env, CommandSpec { cluster_access: Some(spec(args)), ..CommandSpec::default() })?;
+        PendingCommand::new(env, CommandSpec { cluster_access: Some(spec(args)), ..CommandSpec::default() })?;
     let is_change = command.preview().await?.changed == Some(true);
 
     if args.change.objects().is_none()

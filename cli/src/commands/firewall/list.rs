@@ -10,7 +10,7 @@ use appliance_planner::nets::NetSet;
 use appliance_resources::command::{CommandSpec, DownloadSpec, ListSpec, NeverBlockSpec, RefreshSpec};
 use appliance_resources::rule::cidr::net_text;
 
-use super::send::Command;
+use super::send::PendingCommand;
 use crate::args::firewall::{List, ListFlags, NeverBlock, Refresh};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
@@ -24,7 +24,7 @@ const PRIVATE_NETS_MAX: usize = 3;
 
 pub(crate) async fn store(args: &List, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let list = Some(spec(args, env)?);
-    Command::new(env, CommandSpec { list, ..CommandSpec::default() })?.run(env, &args.change).await
+    PendingCommand::new(env, CommandSpec { list, ..CommandSpec::default() })?.run(env, &args.change).await
 }
 
 pub(super) fn spec(args: &List, env: &mut Environment) -> Result<ListSpec, CommandError> {
@@ -40,7 +40,7 @@ pub(super) fn spec(args: &List, env: &mut Environment) -> Result<ListSpec, Comma
 
 pub(crate) async fn refresh(args: &Refresh, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let refresh = Some(RefreshSpec { list: args.list.clone(), accept: args.accept });
-    Command::new(env, CommandSpec { refresh, ..CommandSpec::default() })?.run(env, &args.change).await
+    PendingCommand::new(env, CommandSpec { refresh, ..CommandSpec::default() })?.run(env, &args.change).await
 }
 
 pub(crate) async fn never_block(
@@ -48,7 +48,9 @@ pub(crate) async fn never_block(
     env: &mut Environment,
 ) -> Result<ExitStatus, CommandError> {
     let never_block = Some(NeverBlockSpec { addresses: args.addresses.clone(), remove: args.remove });
-    Command::new(env, CommandSpec { never_block, ..CommandSpec::default() })?.run(env, &args.change).await
+    PendingCommand::new(env, CommandSpec { never_block, ..CommandSpec::default() })?
+        .run(env, &args.change)
+        .await
 }
 
 /// The download settings from `--url` and its options. `None` without `--url`.

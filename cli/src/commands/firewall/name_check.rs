@@ -10,7 +10,7 @@ use appliance_resources::{AnyResource, Unknown};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::send::Command;
+use super::send::PendingCommand;
 use crate::exit::CommandError;
 
 /// How long one lookup may take.
@@ -18,7 +18,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Looks up the DNS names in an `allow`. A dry run on the node tells which words are DNS names, because a host or a list with the same name
 /// takes precedence.
-pub(super) async fn run(mut command: Command) -> Result<(), CommandError> {
+pub(super) async fn run(mut command: PendingCommand) -> Result<(), CommandError> {
     let Some(rule) = command.spec.allow.as_ref().filter(|rule| !rule.remove) else { return Ok(()) };
     let mut peers = rule.from.iter().chain(&rule.to).flatten().flat_map(|value| value.split(','));
     if !peers.any(|peer| domain::check(peer.trim()).is_ok()) {

@@ -12,7 +12,7 @@ use rustix::process::getpgrp;
 use rustix::termios::tcgetpgrp;
 
 use super::post::post;
-use super::send::Command;
+use super::send::PendingCommand;
 use crate::args::firewall::ChangeFlags;
 use crate::client::route::DryRunOnly;
 use crate::environment::Environment;
@@ -33,7 +33,7 @@ pub(super) async fn ask_and_run(
     spec: CommandSpec,
     flags: &ChangeFlags,
 ) -> Result<ExitStatus, CommandError> {
-    let mut command = Command::new(env, spec)?;
+    let mut command = PendingCommand::new(env, spec)?;
 
     if !flags.is_dry_run()
         && has_terminal(env)
@@ -77,7 +77,7 @@ fn with_consent(spec: &CommandSpec) -> Option<CommandSpec> {
 }
 
 /// Asks the node in a dry run. An error counts as no, because the write will report it.
-async fn docker_would_drop(command: &Command, flags: &ChangeFlags) -> bool {
+async fn docker_would_drop(command: &PendingCommand, flags: &ChangeFlags) -> bool {
     let trial = flags.trial.confirm.map(|duration| format!("{}s", duration.as_secs()));
     let preview = post(&command.client, &CommandSpec { trial, ..command.spec.clone() }, &DryRunOnly).await;
 

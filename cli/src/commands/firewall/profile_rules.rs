@@ -9,7 +9,7 @@ use appliance_planner::rule::profiles::is_of_profile;
 use appliance_resources::Kind;
 use appliance_resources::command::{CommandSpec, ObjectName};
 
-use super::send::Command;
+use super::send::PendingCommand;
 use crate::commands::stored;
 use crate::environment::Environment;
 use crate::exit::CommandError;
@@ -35,7 +35,7 @@ pub(super) async fn find(
 
     // Only the node knows the defaults of the command, so a dry run says which of these rules it means.
     let ports = BTreeSet::from_iter(rules.iter().map(|(_, _, ports)| ports.to_string()));
-    let mut command = Command::new(env, removal(Vec::from_iter(ports)))?;
+    let mut command = PendingCommand::new(env, removal(Vec::from_iter(ports)))?;
     let meant = Vec::from_iter(command.preview().await?.deleted.iter().filter_map(ObjectName::key));
 
     rules.retain(|(policy, ..)| meant.contains(policy));

@@ -8,7 +8,7 @@ use appliance_resources::command::{CommandSpec, CommandStatus, ProtectSpec, Unpr
 use appliance_resources::{Kind, Message};
 
 use super::post::is_import;
-use super::send::{self, Command, if_given};
+use super::send::{self, PendingCommand, if_given};
 use super::{exposure, rule};
 use crate::args::firewall::{ChangeFlags, Protect, Unprotect};
 use crate::args::protect_options::ProtectOptions;
@@ -71,7 +71,7 @@ pub(crate) async fn protect(args: &Protect, env: &mut Environment) -> Result<Exi
     let allowed = resolve_allowed(&args.options, env)?;
 
     let mut spec = spec(args, allowed);
-    let mut command = Command::new(env, CommandSpec::default())?;
+    let mut command = PendingCommand::new(env, CommandSpec::default())?;
     spec.hosts = hosts(&command.client, &args.hosts, &env.words).await;
     command.spec.protect = Some(spec.clone());
     let planned = command.preview().await?.clone();
@@ -89,7 +89,7 @@ pub(crate) async fn protect(args: &Protect, env: &mut Environment) -> Result<Exi
 }
 
 pub(crate) async fn unprotect(args: &Unprotect, env: &mut Environment) -> Result<ExitStatus, CommandError> {
-    let mut command = Command::new(env, CommandSpec::default())?;
+    let mut command = PendingCommand::new(env, CommandSpec::default())?;
     command.spec.unprotect =
         Some(UnprotectSpec { hosts: hosts(&command.client, &args.hosts, &env.words).await });
 
@@ -128,7 +128,7 @@ pub(super) async fn show_preview(
     change: &ChangeFlags,
     has_agreed: bool,
     env: &mut Environment,
-    command: &mut Command,
+    command: &mut PendingCommand,
     hosts: &[String],
     planned: &CommandStatus,
 ) -> Result<(), CommandError> {

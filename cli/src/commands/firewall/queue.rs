@@ -5,7 +5,7 @@ use appliance_planner::request::{Defaults, Request};
 use appliance_planner::source::PlanError;
 use appliance_resources::command::{BlockSpec, CommandSpec};
 
-use super::send::Command;
+use super::send::PendingCommand;
 use crate::args::firewall::ChangeFlags;
 use crate::ban_queue::{Entry, Queue};
 use crate::environment::Environment;
@@ -13,7 +13,7 @@ use crate::exit::{CommandError, ExitStatus};
 
 /// Queues a command for the local node. With a remote node, there is no queue, and the command runs as usual.
 pub(super) async fn add(
-    command: Command,
+    command: PendingCommand,
     env: &mut Environment,
     flags: &ChangeFlags,
 ) -> Result<ExitStatus, CommandError> {

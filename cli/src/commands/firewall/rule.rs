@@ -6,7 +6,7 @@ use appliance_planner::rule_command::NO_LIMIT;
 use appliance_resources::Action;
 use appliance_resources::command::{CommandSpec, ReplacedSpec, RuleSpec};
 
-use super::send::{Command, if_given};
+use super::send::{PendingCommand, if_given};
 use super::{list, misplaced_words, name_check, past_docker, profile_rules, stray_ports};
 use crate::args::firewall::{Allow, Deny, ListFlags, RuleFlags};
 use crate::environment::Environment;
@@ -24,7 +24,7 @@ pub(crate) async fn allow(
     let allow = Some(allow_spec(args, ports, env)?);
     let spec = CommandSpec { allow, instead_of, local: args.rule.local, ..CommandSpec::default() };
     if !args.no_lookup {
-        name_check::run(Command::new(env, spec.clone())?).await?;
+        name_check::run(PendingCommand::new(env, spec.clone())?).await?;
     }
     past_docker::ask_and_run(env, spec, &args.change).await
 }
@@ -38,9 +38,12 @@ pub(crate) async fn deny(
 
     let ports = resolve(Action::Deny, &args.rule, env).await?;
     let deny = Some(deny_spec(args, ports, env)?);
-    Command::new(env, CommandSpec { deny, instead_of, local: args.rule.local, ..CommandSpec::default() })?
-        .run(env, &args.change)
-        .await
+    PendingCommand::new(
+        env,
+        CommandSpec { deny, instead_of, local: args.rule.local, ..CommandSpec::default() },
+    )?
+    .run(env, &args.change)
+    .await
 }
 
 pub(super) fn allow_spec(

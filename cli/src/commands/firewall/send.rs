@@ -29,7 +29,7 @@ use crate::write::plan::{PlanRequest, Planned};
 use crate::{output, views};
 
 /// One command on its way to the node. It caches its dry run and its lock-out check, which several steps need.
-pub(crate) struct Command {
+pub(crate) struct PendingCommand {
     pub(crate) client: Client,
     pub(crate) spec: CommandSpec,
     /// The result of the dry run, once it was made.
@@ -40,15 +40,15 @@ pub(crate) struct Command {
     examined: Option<Examined>,
 }
 
-impl Command {
-    pub(crate) fn new(env: &mut Environment, mut spec: CommandSpec) -> Result<Command, CommandError> {
+impl PendingCommand {
+    pub(crate) fn new(env: &mut Environment, mut spec: CommandSpec) -> Result<PendingCommand, CommandError> {
         // Send the time of this machine if it is plausible, because the node may be a device without a clock.
         if env.now >= EARLIEST {
             spec.now = Some(Time::from(env.now).to_string());
         }
         env.console.outcome().record().intent = Intent::of(&spec);
 
-        Ok(Command { client: env.client()?, spec, preview: None, has_plan: false, examined: None })
+        Ok(PendingCommand { client: env.client()?, spec, preview: None, has_plan: false, examined: None })
     }
 
     /// Makes the change, or tries it, and prints the result.
@@ -214,7 +214,7 @@ impl Command {
         let examined = match self.examined.take() {
             Some(examined) => examined,
             None => {
-                let Command { client, spec, preview, .. } = &*self;
+                let PendingCommand { client, spec, preview, .. } = &*self;
                 let dry_run = async |spec: &CommandSpec| post(client, spec, &DryRunOnly).await;
                 Box::pin(gate::examine_command(env, client, spec, preview.as_ref(), dry_run)).await?
             }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use appliance_resources::{Column, Kind, ResourceKey, yaml};
 use serde_json::{Value, json};
 
-use super::watch_state::{Change, Outcome, State, StreamEnd, Watch};
+use super::watch_state::{ChangeKind, EventResult, State, StreamEnd, Watch};
 use crate::args::Get;
 use crate::client::api_path::{collection_of, collection_path, with_query};
 use crate::client::{Client, EventStream};
@@ -104,9 +104,9 @@ async fn step(
         }
         (State::Watching { .. }, Some(open)) => match open.next().await? {
             Some(event) => match watch.on_event(&event) {
-                Outcome::Changed(change, object) => printer.print(env, vec![(change, object)]),
-                Outcome::Unchanged => {}
-                Outcome::Ended(end, message) => {
+                EventResult::Changed(change, object) => printer.print(env, vec![(change, object)]),
+                EventResult::Unchanged => {}
+                EventResult::Ended(end, message) => {
                     tracing::info!(message, "the node ended the watch");
                     *stream = None;
                     watch.on_end(end);
@@ -161,7 +161,7 @@ impl Printer {
         }
     }
 
-    fn print(&mut self, env: &mut Environment, mut changes: Vec<(Change, Value)>) {
+    fn print(&mut self, env: &mut Environment, mut changes: Vec<(ChangeKind, Value)>) {
         if !self.managed_fields {
             changes.iter_mut().for_each(|(_, object)| object::remove_managed_fields(object));
         }
@@ -174,11 +174,11 @@ impl Printer {
     }
 
     /// The objects at the start of the watch, sorted as by `get`.
-    fn first(&mut self, changes: Vec<(Change, Value)>) -> String {
+    fn first(&mut self, changes: Vec<(ChangeKind, Value)>) -> String {
         let mut list = get::list_of(changes.into_iter().map(|(_, object)| object).collect());
         get::sort(&mut list, self.kind, self.sort_by.as_deref());
         let changes: Vec<_> =
-            object::items(&list).iter().map(|object| (Change::Added, object.clone())).collect();
+            object::items(&list).iter().map(|object| (ChangeKind::Added, object.clone())).collect();
         if !self.is_table() {
             return self.changes(&changes);
         }
@@ -189,16 +189,16 @@ impl Printer {
         self.widths = table.widths();
         if self.events {
             // The column must have room for the longest event.
-            widen(&mut self.widths[..1], &[Change::Modified.as_str().to_string()]);
+            widen(&mut self.widths[..1], &[ChangeKind::Modified.as_str().to_string()]);
         }
         table.render_without_end(&self.widths)
     }
 
-    fn changes(&mut self, changes: &[(Change, Value)]) -> String {
+    fn changes(&mut self, changes: &[(ChangeKind, Value)]) -> String {
         changes.iter().map(|(change, object)| self.change(*change, object)).collect()
     }
 
-    fn change(&mut self, change: Change, object: &Value) -> String {
+    fn change(&mut self, change: ChangeKind, object: &Value) -> String {
         let shown = || {
             if self.events { json!({"type": change.as_str(), "object": object}) } else { object.clone() }
         };
@@ -214,7 +214,7 @@ impl Printer {
         }
     }
 
-    fn row(&self, change: Change, object: &Value) -> Vec<String> {
+    fn row(&self, change: ChangeKind, object: &Value) -> Vec<String> {
         let event = self.events.then(|| change.as_str().to_string());
         event.into_iter().chain(get::row(&self.columns, object)).collect()
     }

@@ -27,19 +27,19 @@ pub(crate) enum State {
 
 /// How an object changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Change {
+pub(crate) enum ChangeKind {
     Added,
     Modified,
     Deleted,
 }
 
-impl Change {
+impl ChangeKind {
     /// The event type of the Kubernetes API.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
-            Change::Added => "ADDED",
-            Change::Modified => "MODIFIED",
-            Change::Deleted => "DELETED",
+            ChangeKind::Added => "ADDED",
+            ChangeKind::Modified => "MODIFIED",
+            ChangeKind::Deleted => "DELETED",
         }
     }
 }
@@ -55,9 +55,9 @@ pub(crate) enum StreamEnd {
 
 /// The result of one event.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Outcome {
+pub(crate) enum EventResult {
     /// Report this change.
-    Changed(Change, Value),
+    Changed(ChangeKind, Value),
     /// Nothing to report: a bookmark, or a change that was reported already.
     Unchanged,
     /// The node ended the stream with this message.
@@ -81,20 +81,20 @@ impl Watch {
     }
 
     /// Handles a complete list. Returns the changes since the last report.
-    pub(crate) fn on_list(&mut self, list: &Value) -> Vec<(Change, Value)> {
+    pub(crate) fn on_list(&mut self, list: &Value) -> Vec<(ChangeKind, Value)> {
         let mut gone = std::mem::take(&mut self.known);
         let mut changes = Vec::new();
         for item in object::items(list) {
             match gone.remove(&key(item)) {
-                None => changes.push((Change::Added, item.clone())),
+                None => changes.push((ChangeKind::Added, item.clone())),
                 Some(before) if object::version(&before) != object::version(item) => {
-                    changes.push((Change::Modified, item.clone()))
+                    changes.push((ChangeKind::Modified, item.clone()))
                 }
                 Some(_) => {}
             }
             self.known.insert(key(item), item.clone());
         }
-        changes.extend(gone.into_values().map(|object| (Change::Deleted, object)));
+        changes.extend(gone.into_values().map(|object| (ChangeKind::Deleted, object)));
         self.state = State::Listed { resource_version: object::version(list).to_string() };
         changes
     }
@@ -107,28 +107,28 @@ impl Watch {
     }
 
     /// Handles one event of the stream.
-    pub(crate) fn on_event(&mut self, event: &Value) -> Outcome {
+    pub(crate) fn on_event(&mut self, event: &Value) -> EventResult {
         let object = event.get("object").cloned().unwrap_or_default();
         let change = match event.get("type").and_then(Value::as_str).unwrap_or_default() {
-            "ADDED" => Change::Added,
-            "MODIFIED" => Change::Modified,
-            "DELETED" => Change::Deleted,
+            "ADDED" => ChangeKind::Added,
+            "MODIFIED" => ChangeKind::Modified,
+            "DELETED" => ChangeKind::Deleted,
             "BOOKMARK" => {
                 self.advance(&object);
-                return Outcome::Unchanged;
+                return EventResult::Unchanged;
             }
             "ERROR" => return ended(&object),
-            _ => return Outcome::Unchanged,
+            _ => return EventResult::Unchanged,
         };
         self.advance(&object);
-        if change == Change::Deleted {
+        if change == ChangeKind::Deleted {
             self.known.remove(&key(&object));
-            return Outcome::Changed(change, object);
+            return EventResult::Changed(change, object);
         }
         match self.known.insert(key(&object), object.clone()) {
-            Some(before) if object::version(&before) == object::version(&object) => Outcome::Unchanged,
-            Some(_) => Outcome::Changed(Change::Modified, object),
-            None => Outcome::Changed(Change::Added, object),
+            Some(before) if object::version(&before) == object::version(&object) => EventResult::Unchanged,
+            Some(_) => EventResult::Changed(ChangeKind::Modified, object),
+            None => EventResult::Changed(ChangeKind::Added, object),
         }
     }
 
@@ -150,9 +150,9 @@ impl Watch {
     }
 }
 
-fn ended(status: &Value) -> Outcome {
+fn ended(status: &Value) -> EventResult {
     let Status { code, message, .. } = read_status(status);
-    Outcome::Ended(if code == 410 { StreamEnd::Expired } else { StreamEnd::Closed }, message)
+    EventResult::Ended(if code == 410 { StreamEnd::Expired } else { StreamEnd::Closed }, message)
 }
 
 fn key(object: &Value) -> Key {
@@ -174,8 +174,8 @@ mod tests {
         json!({"metadata": {"resourceVersion": version}, "items": items})
     }
 
-    fn lines(changes: &[(Change, Value)]) -> Vec<String> {
-        let line = |(change, object): &(Change, Value)| format!("{} {}", change.as_str(), key(object).1);
+    fn lines(changes: &[(ChangeKind, Value)]) -> Vec<String> {
+        let line = |(change, object): &(ChangeKind, Value)| format!("{} {}", change.as_str(), key(object).1);
         changes.iter().map(line).collect()
     }
 
@@ -190,10 +190,10 @@ mod tests {
     fn bookmarks_advance_the_version_without_a_report() {
         let mut watch = watching(&[object("a", "4")]);
         let event = json!({"type": "MODIFIED", "object": object("a", "6")});
-        assert_eq!(watch.on_event(&event), Outcome::Changed(Change::Modified, object("a", "6")));
+        assert_eq!(watch.on_event(&event), EventResult::Changed(ChangeKind::Modified, object("a", "6")));
         assert_eq!(
             watch.on_event(&json!({"type": "BOOKMARK", "object": object("", "9")})),
-            Outcome::Unchanged
+            EventResult::Unchanged
         );
         watch.on_end(StreamEnd::Closed);
         assert_eq!(watch.state(), &State::Listed { resource_version: "9".to_string() });
@@ -203,14 +203,14 @@ mod tests {
     fn known_versions_are_not_reported_again() {
         let mut watch = watching(&[object("a", "4")]);
         let event = json!({"type": "ADDED", "object": object("a", "4")});
-        assert_eq!(watch.on_event(&event), Outcome::Unchanged);
+        assert_eq!(watch.on_event(&event), EventResult::Unchanged);
     }
 
     #[test]
     fn new_list_after_expiry_reports_only_changes() {
         let mut watch = watching(&[object("a", "1"), object("b", "2"), object("c", "3")]);
         let expired = json!({"type": "ERROR", "object": {"code": 410, "message": "too old"}});
-        assert_eq!(watch.on_event(&expired), Outcome::Ended(StreamEnd::Expired, "too old".to_string()));
+        assert_eq!(watch.on_event(&expired), EventResult::Ended(StreamEnd::Expired, "too old".to_string()));
         watch.on_end(StreamEnd::Expired);
         assert_eq!(watch.state(), &State::Empty);
         let changes = watch.on_list(&list("20", &[object("a", "1"), object("b", "12"), object("d", "13")]));

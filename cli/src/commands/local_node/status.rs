@@ -10,7 +10,7 @@ use crate::cluster_status;
 use crate::commands::cluster::status::examine;
 use crate::console::printout::{OutputFormat, Printout};
 use crate::duration::humanize;
-use crate::enforcement::node_reports::{Entry, Report};
+use crate::enforcement::node_reports::{EndpointEntry, NodeReport};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::boxed_table;
@@ -41,7 +41,7 @@ pub(super) async fn run(env: &mut Environment) -> Result<ExitStatus, CommandErro
     env.console
         .out(&table(&["PEER ADDRESS", "NAME", "ROLE", "STATE", "SINCE", "LAG"], peers.map(peer).collect()));
     let own = ResourceKey::global(Kind::NodeReport, status.answering_name());
-    let report = Report::read(&client.get(&object_path(&own)).await?);
+    let report = NodeReport::read(&client.get(&object_path(&own)).await?);
     let state = format!("{} {}", report.state, report.message);
     let revision = report.revision;
     env.console.out(&format!("\nEndpoints at revision {revision}: {}\n", state.trim_end()));
@@ -62,7 +62,7 @@ fn peer(member: &MemberStatus) -> Vec<String> {
     ]
 }
 
-fn endpoint(endpoint: &Entry) -> Vec<String> {
+fn endpoint(endpoint: &EndpointEntry) -> Vec<String> {
     vec![
         endpoint.name.clone(),
         endpoint.interfaces.join(","),

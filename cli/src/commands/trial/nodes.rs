@@ -11,7 +11,7 @@ use super::state::State;
 use crate::client::Client;
 use crate::client::api_path::collection_path;
 use crate::cluster_status;
-use crate::enforcement::node_reports::Report;
+use crate::enforcement::node_reports::NodeReport;
 use crate::enforcement::tick;
 use crate::exit::CommandError;
 use crate::facts::lagging::NotInForce;
@@ -76,7 +76,7 @@ pub(super) async fn read(client: &Client, trial: &State) -> Result<Nodes, Comman
     let status = cluster_status::read(&client.get(path::STATUS).await?)?;
     let reports = client.get(&collection_path(Kind::NodeReport, None)).await?;
     let members = status.members.iter().filter(|member| member.role != MemberRole::Removed);
-    Ok(of(members.map(|member| member.name.as_str()), &Report::read_list(&reports), trial))
+    Ok(of(members.map(|member| member.name.as_str()), &NodeReport::read_list(&reports), trial))
 }
 
 /// Counts the TCP connections that began during a trial and outlived it, as in `2 on host1, 5 on host2`. `None` if no node reports any in
@@ -84,7 +84,7 @@ pub(super) async fn read(client: &Client, trial: &State) -> Result<Nodes, Comman
 pub(super) async fn connections(client: &Client, trial: &str) -> Option<String> {
     let path = collection_path(Kind::NodeReport, None);
     let reports = tokio::time::timeout(BEGIN_TIMEOUT, client.get(&path)).await.ok()?.ok()?;
-    let counts = Report::read_list(&reports).into_iter().filter_map(|report| {
+    let counts = NodeReport::read_list(&reports).into_iter().filter_map(|report| {
         let found = report.trial.filter(|found| found.name == trial && found.connections > Some(0))?;
         Some(format!("{} on {}", found.connections?, report.node))
     });
@@ -92,7 +92,7 @@ pub(super) async fn connections(client: &Client, trial: &str) -> Option<String> 
 }
 
 /// Classifies each member by what its report says about the trial.
-fn of<'a>(members: impl Iterator<Item = &'a str>, reports: &[Report], trial: &State) -> Nodes {
+fn of<'a>(members: impl Iterator<Item = &'a str>, reports: &[NodeReport], trial: &State) -> Nodes {
     let (created, trial) = (trial.revision.parse().unwrap_or(u64::MAX), trial.name.as_str());
     let mut nodes = Nodes::default();
     for name in members {
@@ -213,7 +213,7 @@ mod tests {
             disabled,
             lost,
         ]
-        .map(|report| Report::read(&report));
+        .map(|report| NodeReport::read(&report));
         let check = |members: &[&str], expected: &str| {
             assert_eq!(of(members.iter().copied(), &reports, &trial).summary().to_string(), expected);
         };

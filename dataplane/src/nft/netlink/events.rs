@@ -33,7 +33,7 @@ const NEW_GENERATION: u8 = 15;
 
 /// An event of nf_tables.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Event {
+pub enum KernelEvent {
     /// A process committed.
     Commit(Commit),
     /// Events were lost.
@@ -62,7 +62,7 @@ pub struct Events {
 /// Combines the messages of each commit.
 #[derive(Default)]
 struct Reader {
-    ready: Vec<Event>,
+    ready: Vec<KernelEvent>,
     changes: Vec<String>,
     /// The number of further changes that did not fit into `changes`.
     unnamed: usize,
@@ -78,7 +78,7 @@ impl Events {
     }
 
     /// Waits for at least one event. Cancel-safe.
-    pub async fn next(&mut self) -> io::Result<Vec<Event>> {
+    pub async fn next(&mut self) -> io::Result<Vec<KernelEvent>> {
         loop {
             let ready = self.take();
             if !ready.is_empty() {
@@ -98,7 +98,7 @@ impl Events {
     }
 
     /// Returns the events that have arrived, without waiting.
-    pub fn drain(&mut self) -> Vec<Event> {
+    pub fn drain(&mut self) -> Vec<KernelEvent> {
         self.empty_buffer();
         self.take()
     }
@@ -123,7 +123,7 @@ impl Events {
         }
     }
 
-    fn take(&mut self) -> Vec<Event> {
+    fn take(&mut self) -> Vec<KernelEvent> {
         std::mem::take(&mut self.reader.ready)
     }
 }
@@ -131,7 +131,7 @@ impl Events {
 impl Reader {
     fn overrun(&mut self) {
         *self = Reader { ready: std::mem::take(&mut self.ready), ..Reader::default() };
-        self.ready.push(Event::Overrun);
+        self.ready.push(KernelEvent::Overrun);
     }
 
     fn datagram(&mut self, table: &str, bytes: &[u8]) {
@@ -153,7 +153,7 @@ impl Reader {
         if self.changes.len() < REPORTED_CHANGES_MAX { self.changes.push(change) } else { self.unnamed += 1 }
     }
 
-    fn commit(&mut self, message: &Message<'_>) -> Option<Event> {
+    fn commit(&mut self, message: &Message<'_>) -> Option<KernelEvent> {
         let generation = be32(message.attribute(GENERATION_ID)?)?;
         let name = message.attribute(GENERATION_PROCESS).map(text).unwrap_or_default();
         let pid = message.attribute(GENERATION_PID).and_then(be32).unwrap_or_default();
@@ -161,7 +161,7 @@ impl Reader {
         if std::mem::take(&mut self.unnamed) > 0 {
             changes.push_str(" and more");
         }
-        Some(Event::Commit(Commit { generation, changes, process: format!("{name} (pid {pid})") }))
+        Some(KernelEvent::Commit(Commit { generation, changes, process: format!("{name} (pid {pid})") }))
     }
 }
 
@@ -231,7 +231,11 @@ mod tests {
         assert_eq!(reader.ready, [], "the commit is not complete");
         reader.datagram("t", &[generation(7), rule("other"), generation(8)].concat());
         let commit = |generation, changes: &str| {
-            Event::Commit(Commit { generation, changes: changes.into(), process: "nft (pid 4711)".into() })
+            KernelEvent::Commit(Commit {
+                generation,
+                changes: changes.into(),
+                process: "nft (pid 4711)".into(),
+            })
         };
         assert_eq!(reader.ready, [commit(7, "added rule to chain input"), commit(8, "")]);
     }
@@ -250,8 +254,8 @@ mod tests {
         reader.datagram("t", &[table(1), generation(1), table(0), generation(2)].concat());
         reader.datagram("t", &[other_family, generation(3)].concat());
         let changes = reader.ready.iter().map(|event| match event {
-            Event::Commit(commit) => &commit.changes[..],
-            Event::Overrun => "overrun",
+            KernelEvent::Commit(commit) => &commit.changes[..],
+            KernelEvent::Overrun => "overrun",
         });
         assert_eq!(changes.collect::<Vec<_>>(), ["set the table dormant", "added the table", ""]);
     }
@@ -263,7 +267,7 @@ mod tests {
         reader.overrun();
         reader.datagram("t", &generation(9));
         assert!(
-            matches!(&reader.ready[..], [Event::Overrun, Event::Commit(commit)] if commit.changes.is_empty())
+            matches!(&reader.ready[..], [KernelEvent::Overrun, KernelEvent::Commit(commit)] if commit.changes.is_empty())
         );
     }
 }

@@ -48,7 +48,7 @@ pub(crate) struct TraceEvent {
     pub(crate) chain: String,
     /// The handle of the rule. `None` at the end of a chain.
     pub(crate) handle: Option<u64>,
-    pub(crate) outcome: Outcome,
+    pub(crate) outcome: TracedVerdict,
     /// Only the first event in each base chain has the header and the interfaces.
     pub(crate) flow: Option<Flow>,
     pub(crate) arriving: Option<u32>,
@@ -57,7 +57,7 @@ pub(crate) struct TraceEvent {
 
 /// The verdict of a rule or of a chain.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub(crate) enum TracedVerdict {
     Accept,
     /// Also for `reject`.
     Drop,
@@ -129,12 +129,12 @@ fn event(message: Message<'_>) -> Option<TraceEvent> {
     let code = be32(attribute(verdict, VERDICT_CODE).or(message.attribute(POLICY))?)?;
     // The numbers are `NFT_*` and `NF_*`. The upper bits of the latter can have an error or the number of a queue.
     let outcome = match (code as i32, code as u8) {
-        (-1, _) => Outcome::Continue,
-        (-3 | -4, _) => Outcome::Enter(text(attribute(verdict, VERDICT_CHAIN)?)),
-        (-5, _) => Outcome::Return,
-        (_, 0) => Outcome::Drop,
-        (_, 1) => Outcome::Accept,
-        _ => Outcome::Taken,
+        (-1, _) => TracedVerdict::Continue,
+        (-3 | -4, _) => TracedVerdict::Enter(text(attribute(verdict, VERDICT_CHAIN)?)),
+        (-5, _) => TracedVerdict::Return,
+        (_, 0) => TracedVerdict::Drop,
+        (_, 1) => TracedVerdict::Accept,
+        _ => TracedVerdict::Taken,
     };
 
     let transport = message.attribute(TRANSPORT_HEADER).unwrap_or_default();

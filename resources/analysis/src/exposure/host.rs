@@ -19,7 +19,7 @@ use super::forwarding::{Forwarding, UNNAMED_PROTOCOL, open_container_networks};
 use super::ineffective::Search;
 use super::reach;
 use super::rules::{EndpointExposure, FailsafePort, LastChange, Listing, RuleDrop};
-use super::service::{Opening, Service};
+use super::service::{OpenInterface, Service};
 use crate::access::{AccessTable, Excerpts, Inventory, Side, State};
 use crate::coverage::{Coverage, EndpointCoverage, gap};
 use crate::evaluator::{EndpointTiers, Evaluator, OpenPorts};
@@ -380,7 +380,7 @@ impl Exposure {
         if !state.can_bypass_policy() {
             return;
         }
-        let is_gap = |open: &Opening| {
+        let is_gap = |open: &OpenInterface| {
             (open.ip_version == 6 && state.has_gap(GapKind::Ipv6))
                 || state.gaps.iter().any(|gap| gap.kind == GapKind::Interface && gap.name == open.interface)
         };

@@ -22,5 +22,5 @@ pub use self::exemptions::{Exemption, Exemptions, Purpose};
 pub use self::forwarding::{ForwardedPath, Forwarding};
 pub use self::host::{Block, Detail, Exposure, HostExposure, ListedNat, PortRemark, blocks};
 pub use self::rules::{EndpointExposure, FailsafePort, LastChange, RuleDrop, RuleExposure, RuleUsage};
-pub use self::service::{Audience, Opening, Service};
+pub use self::service::{Audience, OpenInterface, Service};
 pub use crate::access::Inventory;

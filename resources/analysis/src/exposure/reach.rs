@@ -16,7 +16,7 @@ use appliance_resources::packet::{Packet, UDP};
 use appliance_resources::parse_net;
 use ipnet::IpNet;
 
-use super::service::{Audience, Opening, Service};
+use super::service::{Audience, OpenInterface, Service};
 use crate::access::{Excerpts, Inventory, LINK_LOCAL, PortExcerpts, Side, Summary, Way, stranger};
 
 /// The multicast group of all DHCPv6 servers and relays on a link.
@@ -125,7 +125,7 @@ fn examine_one(reach: &Reach<'_>) -> Service {
 }
 
 /// Sums up to whom a service is open. `None` if it is closed everywhere.
-fn audience(sides: &[Side<'_>], open_on: &[Opening]) -> Option<Audience> {
+fn audience(sides: &[Side<'_>], open_on: &[OpenInterface]) -> Option<Audience> {
     let is_closed = |side: &Side<'_>| {
         !side.has_guests
             && !side.routed.is_empty()
@@ -144,7 +144,7 @@ fn audience(sides: &[Side<'_>], open_on: &[Opening]) -> Option<Audience> {
 
 impl Reach<'_> {
     /// What happens to all clients on this side. There is no opening if none of them reaches the service.
-    fn clients_at(&self, side: &Side<'_>) -> (Summary, Option<Opening>) {
+    fn clients_at(&self, side: &Side<'_>) -> (Summary, Option<OpenInterface>) {
         let direct = if self.service.port == 0 { self.protocol_at(side) } else { self.port_at(side) };
         let new_clients = self.new_dhcp_clients_at(side);
 
@@ -152,7 +152,7 @@ impl Reach<'_> {
         total.add(new_clients);
         total.add(self.broadcasts_at(side));
 
-        let opening = total.some_pass.then(|| Opening {
+        let opening = total.some_pass.then(|| OpenInterface {
             interface: side.interface.to_owned(),
             ip_version: side.family.version(),
             guests: side.has_guests,

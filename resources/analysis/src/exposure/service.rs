@@ -54,7 +54,7 @@ pub struct Service {
     pub audience: Option<Audience>,
     /// Where clients can connect.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub open_on: Vec<Opening>,
+    pub open_on: Vec<OpenInterface>,
     /// In a preview: the interfaces at which the change closes the service for some or all clients.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub closes_on: BTreeSet<String>,
@@ -80,7 +80,7 @@ pub enum Audience {
 /// An interface and an IP version with which clients reach a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct Opening {
+pub struct OpenInterface {
     /// The arriving interface.
     pub interface: String,
     /// 4 or 6.

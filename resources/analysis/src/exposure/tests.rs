@@ -64,7 +64,7 @@ fn inventory(listener: Listener) -> Inventory {
 fn open_on(rules: &str, listener: Listener) -> String {
     let exposure = exposure(rules, listener);
     let service = exposure.protocols.first().unwrap_or(&exposure.services[0]);
-    let describe = |open: &Opening| {
+    let describe = |open: &OpenInterface| {
         format!("{}/{}{}", open.interface, open.ip_version, if open.partly { "?" } else { "" })
     };
     service.open_on.iter().map(describe).collect::<Vec<_>>().join(" ")

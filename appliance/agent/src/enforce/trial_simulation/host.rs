@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use appliance_dataplane::nft::actual::{ActualRule, ActualSet};
-use appliance_dataplane::nft::{Actual, Elements, Event, Generations, Nft, NftError, Operation};
+use appliance_dataplane::nft::{Actual, Elements, Generations, KernelEvent, Nft, NftError, Operation};
 use tokio::time::{Instant, sleep};
 
 use super::checker::Checker;
@@ -34,7 +34,7 @@ pub(super) struct Kernel {
     /// When the members of the timed set expire.
     expires: Instant,
     /// Announcements of changes by other processes.
-    pub(super) events: Vec<Event>,
+    pub(super) events: Vec<KernelEvent>,
     /// A stack with one entry for each of the next transactions. `None` lets a transaction succeed.
     pub(super) faults: Vec<Option<Fault>>,
     /// The fault of the next transaction that sets the timer.
@@ -135,7 +135,7 @@ impl Nft for Host {
     }
 
     /// Needs no waker, because the schedule polls the daemon after each step.
-    async fn events(&mut self) -> Vec<Event> {
+    async fn events(&mut self) -> Vec<KernelEvent> {
         std::future::poll_fn(|_| match self.drain() {
             events if events.is_empty() => std::task::Poll::Pending,
             events => events.into(),
@@ -143,7 +143,7 @@ impl Nft for Host {
         .await
     }
 
-    fn drain(&mut self) -> Vec<Event> {
+    fn drain(&mut self) -> Vec<KernelEvent> {
         std::mem::take(&mut self.kernel().events)
     }
 

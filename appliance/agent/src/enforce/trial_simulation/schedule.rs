@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use appliance_dataplane::nft::{Event, Operation};
+use appliance_dataplane::nft::{KernelEvent, Operation};
 use appliance_resources::TrialPhase;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -141,7 +141,7 @@ fn change_host(host: &Host, action: Action) {
 
     // The daemon learns of the foreign change through an event.
     if kernel.commit(&[operation]).is_ok() {
-        kernel.events.push(Event::Overrun);
+        kernel.events.push(KernelEvent::Overrun);
         kernel.checker.on_fault();
     }
 }

@@ -11,7 +11,7 @@ use appliance_resources::{Kind, Message, ResourceKey, patch};
 use serde_json::Value;
 
 use super::belongs_to_cluster;
-use crate::args::Import;
+use crate::args::MigrateImport;
 use crate::client::Client;
 use crate::client::api_path::collection_path;
 use crate::client::route::{DryRunOnly, Permit};
@@ -26,7 +26,7 @@ use crate::write::gate::{Consent, Untried};
 use crate::write::transaction;
 use crate::write::writer::Written;
 
-pub(super) async fn run(args: &Import, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+pub(super) async fn run(args: &MigrateImport, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let mut changes = read(args, env)?;
     if changes.is_empty() {
         return Err("the files have no resources to import".into());
@@ -63,7 +63,7 @@ pub(super) async fn run(args: &Import, env: &mut Environment) -> Result<ExitStat
 }
 
 /// Reads all objects.
-fn read(args: &Import, env: &mut Environment) -> Result<Vec<Change>, CommandError> {
+fn read(args: &MigrateImport, env: &mut Environment) -> Result<Vec<Change>, CommandError> {
     let (mut texts, mut addresses) = (Vec::new(), Vec::new());
     for (file, text) in manifest::read_files(&args.input, env)? {
         let export =

@@ -23,7 +23,7 @@ use appliance_resources::protection::{IMPORTED, SSH_PORT, Scope, Ssh, endpoint_k
 use appliance_resources::{AnyResource, FailureCause, Kind, Message, Trial, Unknown};
 
 use self::system::ThisHost;
-use super::send::Command;
+use super::send::PendingCommand;
 use super::{exposure, protect};
 use crate::args::firewall::Import;
 use crate::client::Client;
@@ -31,7 +31,7 @@ use crate::commands::stored;
 use crate::console::printout::Printout;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-use crate::facts::import::{Item, Section};
+use crate::facts::import::{ImportSection, Item};
 use crate::write::gate::WriteKind;
 use crate::{output, views};
 
@@ -50,7 +50,7 @@ pub(crate) async fn run(args: &Import, env: &mut Environment) -> Result<ExitStat
         if !args.steps {
             sentence = sentence.then(" To close its ports: ").ctl("protect");
         }
-        say(args, env, &[Section::Sentence(sentence)]);
+        say(args, env, &[ImportSection::Sentence(sentence)]);
         return Ok(ExitStatus::Success);
     }
     let client = env.client()?;
@@ -130,7 +130,8 @@ async fn import(
         spec.ssh_ports = plain.ssh_ports;
     }
     let narrows_ssh = spec.ssh_from.is_some() || spec.ssh_ports != args.ssh_port;
-    let mut command = Command::new(env, CommandSpec { protect: Some(spec), ..CommandSpec::default() })?;
+    let mut command =
+        PendingCommand::new(env, CommandSpec { protect: Some(spec), ..CommandSpec::default() })?;
     let planned = command.preview().await?.clone();
     let is_change = planned.changed == Some(true);
     // A firewall that filters nothing was probably switched off after an earlier import. Importing it would open a protected host.
@@ -227,8 +228,10 @@ async fn imported_nat(
 
         let mut is_stored = true;
         for spec in Vec::from_iter(forwards.chain(masquerades)) {
-            is_stored &=
-                Command::new(env, spec)?.preview().await.is_ok_and(|planned| planned.changed == Some(false));
+            is_stored &= PendingCommand::new(env, spec)?
+                .preview()
+                .await
+                .is_ok_and(|planned| planned.changed == Some(false));
         }
         if is_stored {
             imported.push(converted);
@@ -263,7 +266,7 @@ async fn planned_ssh_ports(
     plain: &ProtectSpec,
 ) -> Result<BTreeSet<u16>, CommandError> {
     let mut command =
-        Command::new(env, CommandSpec { protect: Some(plain.clone()), ..CommandSpec::default() })?;
+        PendingCommand::new(env, CommandSpec { protect: Some(plain.clone()), ..CommandSpec::default() })?;
     let mut ports = BTreeSet::new();
     for object in &command.preview().await?.objects {
         if let Ok(AnyResource::FelixConfiguration(own)) =
@@ -301,7 +304,7 @@ async fn next_steps(
     firewall: &Firewall,
     converted: &[ConvertedNat],
     network: &HostNetwork,
-) -> Result<Vec<Section>, CommandError> {
+) -> Result<Vec<ImportSection>, CommandError> {
     let is_live = args.filename.is_none() && client.is_local();
     // The rules of a file must not replace those that this host loads at boot.
     let folder = if is_live { args.save_to.clone() } else { args.save_to.join("from-file") };
@@ -315,7 +318,7 @@ async fn next_steps(
         };
         let sentence =
             format!("Without --dry-run, the import {nat}says how to switch the other firewall off.");
-        return Ok(vec![Section::Gap, Section::Sentence(sentence.into())]);
+        return Ok(vec![ImportSection::Gap, ImportSection::Sentence(sentence.into())]);
     }
     let status = exposure::ask(client, ExposureRequest::default()).await?;
     let state = status.hosts.first().map(|host| host.state().protection);
@@ -347,23 +350,23 @@ async fn next_steps(
         })?;
     }
 
-    let nat = Section::List(
+    let nat = ImportSection::List(
         "NAT rules and marks are not imported, but saved. These commands load them:",
         switch.nat.into_iter().map(ShellLine::Command).map(Item::Shell).collect(),
     );
     let steps = if switch.steps.is_empty() {
         let condition = if status.trial.is_some() { "After the confirmation" } else { "On each host" };
         let start = format!("The other firewall is unchanged. {condition}, this says how to switch it off: ");
-        Section::Sentence(Message::from(start).ctl("import --steps"))
+        ImportSection::Sentence(Message::from(start).ctl("import --steps"))
     } else {
         let steps = switch.steps.into_iter().map(Item::Shell).collect();
-        Section::List("The other firewall is still in force. To switch it off, run as root:", steps)
+        ImportSection::List("The other firewall is still in force. To switch it off, run as root:", steps)
     };
-    Ok(vec![Section::Gap, nat, steps])
+    Ok(vec![ImportSection::Gap, nat, steps])
 }
 
 /// Prints the sections. With `-o` or `--commands` they go to standard error, so that standard output has only the result.
-fn say(args: &Import, env: &mut Environment, sections: &[Section]) {
+fn say(args: &Import, env: &mut Environment, sections: &[ImportSection]) {
     if args.change.objects().is_some() || args.commands {
         return env.console.err(output::import::render(sections));
     }

@@ -8,7 +8,7 @@ use appliance_resources::protection::COMMENT;
 use appliance_resources::rule_text::RuleText;
 use appliance_resources::{PolicyType, Rule};
 
-use crate::facts::import::{Item, Section};
+use crate::facts::import::{ImportSection, Item};
 use crate::facts::rule_cells;
 use crate::output::printable;
 
@@ -16,7 +16,10 @@ use crate::output::printable;
 const RULES_MAX: usize = 200;
 
 /// What the user sees before the change.
-pub(super) fn preview(Import { protect, batch, differences, .. }: &Import, hosts: &[String]) -> Vec<Section> {
+pub(super) fn preview(
+    Import { protect, batch, differences, .. }: &Import,
+    hosts: &[String],
+) -> Vec<ImportSection> {
     let entries = |addresses: &[String]| format!("{} entries", addresses.len());
 
     let mut commands = vec![ShellLine::Command(quoted_words(protect_arguments(protect, hosts)))];
@@ -48,7 +51,7 @@ pub(super) fn preview(Import { protect, batch, differences, .. }: &Import, hosts
         shortened("The other firewall as commands:", commands),
         shortened("Lists:", lists.map(ShellLine::Command).collect()),
         shortened("In this order, after deny and before allow:", rules),
-        Section::List("Differences:", differences.iter().cloned().map(Item::Sentence).collect()),
+        ImportSection::List("Differences:", differences.iter().cloned().map(Item::Sentence).collect()),
     ]
 }
 
@@ -97,14 +100,14 @@ fn without_lists(rule: &RuleSpec, lists: &[ListSpec]) -> RuleSpec {
     RuleSpec { from: replaced(&rule.from), to: replaced(&rule.to), ..rule.clone() }
 }
 
-fn shortened(heading: &'static str, lines: Vec<ShellLine>) -> Section {
+fn shortened(heading: &'static str, lines: Vec<ShellLine>) -> ImportSection {
     let omitted = lines.len().saturating_sub(RULES_MAX);
 
     let mut items = Vec::from_iter(lines.into_iter().take(RULES_MAX).map(Item::Shell));
     if omitted > 0 {
         items.push(Item::Sentence(format!("… and {omitted} more; -o yaml prints all").into()));
     }
-    Section::List(heading, items)
+    ImportSection::List(heading, items)
 }
 
 fn protect_arguments(protect: &ProtectSpec, hosts: &[String]) -> Vec<String> {

@@ -11,7 +11,7 @@ use appliance_resources::FailureCause;
 use appliance_resources::command::{CommandSpec, CommandStatus, SyncSpec, WarningReason};
 
 use super::protect::read_consent;
-use super::send::{self, Command};
+use super::send::{self, PendingCommand};
 use crate::args::rules_file::SyncFile;
 use crate::client::route::DryRunOnly;
 use crate::console::printout::Printout;
@@ -24,7 +24,7 @@ use crate::views::{self};
 use crate::write::gate::WriteKind;
 
 pub(crate) async fn export(stale: bool, env: &mut Environment) -> Result<ExitStatus, CommandError> {
-    let command = Command::new(env, CommandSpec { export: true, stale, ..CommandSpec::default() })?;
+    let command = PendingCommand::new(env, CommandSpec { export: true, stale, ..CommandSpec::default() })?;
     let status = command.write(env, &DryRunOnly).await.map_err(|error| error.advising_stale("export"))?;
     env.console.out(&text(&status.messages));
     Ok(ExitStatus::Success)
@@ -35,7 +35,7 @@ pub(crate) async fn sync(args: &SyncFile, env: &mut Environment) -> Result<ExitS
     let (name, lines) = parse::read(env, file)?;
     let is_trial = args.change.trial.confirm.is_some();
     let spec = SyncSpec { lines, check_ssh: !args.now && !is_trial, agreed: None };
-    let mut command = Command::new(env, CommandSpec { sync: Some(spec), ..CommandSpec::default() })?;
+    let mut command = PendingCommand::new(env, CommandSpec { sync: Some(spec), ..CommandSpec::default() })?;
     let planned = command.preview().await.map_err(|error| with_file(&name, error))?.clone();
 
     let is_change = planned.changed == Some(true);
