@@ -12,7 +12,10 @@ const LOOKS = [360, 1280].flatMap(width => ['light', 'dark'].map(colorScheme => 
 
 const TIMEOUT_MS = 60_000;
 
-/** The full Chromium also draws a window with its own pages around ours, even without a screen, and needs three times the CPU to start. */
+/**
+ * The full Chromium schedules its frames for a window, even without a screen. Such a window can stop getting frames for good, and then each
+ * click waits in vain. The headless shell has no window, and needs a third of the CPU time to start.
+ */
 const CHROMIUM = '/usr/bin/chromium-headless-shell';
 
 /** @type {import('playwright-core').Browser[]} */
