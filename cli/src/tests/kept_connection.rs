@@ -1,6 +1,6 @@
 //! The connection that the client keeps between two requests is lost during a prompt or in the editor.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::thread;
 use std::time::Duration;
@@ -15,15 +15,14 @@ use crate::client::{Client, ClientOptions};
 use crate::config::Connection;
 use crate::console::Console;
 
-/// Accepts a connection, answers one request whose body is `{}`, and returns the open connection.
+/// Accepts a connection, answers one request, and returns the open connection.
 fn answer_once(listener: &UnixListener) -> UnixStream {
     let (mut stream, _) = listener.accept().expect("a connection");
 
-    let mut request = Vec::new();
     let mut reader = BufReader::new(&stream);
-    while !request.ends_with(b"\r\n\r\n{}") {
-        assert_ne!(reader.read_until(b'}', &mut request).expect("a request"), 0, "the request is incomplete");
-    }
+    let head = (&mut reader).lines().map(|line| line.expect("a header")).take_while(|line| !line.is_empty());
+    let length = head.filter_map(|line| line.strip_prefix("content-length: ")?.parse().ok()).last();
+    reader.read_exact(&mut vec![0; length.expect("the length of the body")]).expect("the body");
 
     stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}").expect("a response");
     stream
