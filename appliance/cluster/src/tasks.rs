@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 
+use futures_util::future::BoxFuture;
 use tokio::task::{Id, JoinError, JoinSet};
 
 use crate::faults;
@@ -45,8 +46,11 @@ impl Tasks {
         lifetime: Lifetime,
         task: impl Future<Output = ()> + Send + 'static,
     ) {
-        // Without the box, the block below would reserve the memory of the task twice.
-        let task = Box::pin(task);
+        self.spawn_boxed(name, lifetime, Box::pin(task));
+    }
+
+    /// All tasks have one type here, because tokio's code for a task is compiled again for each type.
+    fn spawn_boxed(&mut self, name: &'static str, lifetime: Lifetime, task: BoxFuture<'static, ()>) {
         let handle = self.running.spawn(async move {
             if !faults::ends_task(name) {
                 task.await;

@@ -1,6 +1,7 @@
 //! Runs a calculation for a client: on other threads, for a limited time, and only as long as the client waits.
 //! [`off_runtime`] is for long work that borrows its input.
 
+use std::any::Any;
 use std::ops::Range;
 use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -51,6 +52,15 @@ pub async fn calculate<T: Send + 'static>(
 pub(crate) async fn while_wanted<T: Send + 'static>(
     work: impl FnOnce(MayContinue<'_>) -> T + Send + 'static,
 ) -> Result<T, JoinError> {
+    let result = run_boxed(Box::new(|may_continue| Box::new(work(may_continue)))).await?;
+
+    Ok(*result.downcast().expect("the result has the type that `work` returns"))
+}
+
+/// All calculations have this one type, because tokio's code for a task is compiled again for each type.
+type BoxedWork = Box<dyn FnOnce(MayContinue<'_>) -> Box<dyn Any + Send> + Send>;
+
+async fn run_boxed(work: BoxedWork) -> Result<Box<dyn Any + Send>, JoinError> {
     let waiting = Waiting(Arc::new(AtomicBool::new(true)));
     let is_wanted = Arc::clone(&waiting.0);
     tokio::task::spawn_blocking(move || work(&|| is_wanted.load(Ordering::Relaxed))).await

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use appliance_cluster::access::caller::{Caller, Proof};
 use appliance_registry::error::unavailable;
+use futures_util::future::BoxFuture;
 use http::header::AUTHORIZATION;
 use http::{Request, Response};
 use hyper::body::Incoming;
@@ -109,15 +110,19 @@ impl Responder {
         }
     }
 
-    async fn respond(
-        &self,
+    /// An async function is compiled in the crate that polls it, with that crate's optimisation. The box keeps the API in this crate.
+    #[inline(never)]
+    fn respond<'a>(
+        &'a self,
         caller: Caller,
         request: Request<Incoming>,
-        in_progress: &RequestInProgress,
-    ) -> Response<ApiBody> {
+        in_progress: &'a RequestInProgress,
+    ) -> BoxFuture<'a, Response<ApiBody>> {
         match self {
-            Responder::Api(api) => api.respond(caller, request, || in_progress.authenticated()).await,
-            Responder::Unavailable(reason) => error_response(&unavailable(&*reason.borrow()).into()),
+            Responder::Api(api) => Box::pin(api.respond(caller, request, || in_progress.authenticated())),
+            Responder::Unavailable(reason) => {
+                Box::pin(async { error_response(&unavailable(&*reason.borrow()).into()) })
+            }
         }
     }
 }
