@@ -45,7 +45,7 @@ pub(crate) const FUNCTIONS: Offline = Offline {
     reseed: |data_dir| reseed::request_while_stopped(data_dir).map_err(|error| error.to_string()),
 };
 
-/// Compares the last rules of this host with those of the store that it would get.
+/// Compares the last rules of this host with those of the store that it would get. That store is `next`.
 fn plan(change: StoppedChange, logins: Logins) -> Result<AdminPlan, Box<dyn Error>> {
     let data_dir = match &change {
         StoppedChange::Join { data_dir, .. } => data_dir.clone(),
@@ -58,7 +58,9 @@ fn plan(change: StoppedChange, logins: Logins) -> Result<AdminPlan, Box<dyn Erro
         StoppedChange::Join { request, .. } => {
             let planned = runtime.block_on(join_settings(&config).preview(&config.data_dir, &request))?;
             let mut next = planned.map(NewStore::of_join).transpose()?;
-            next.iter_mut().for_each(|next| next.has_consent = request.discard);
+            if let Some(next) = &mut next {
+                next.has_consent = request.discard;
+            }
             next
         }
         StoppedChange::Restore(arguments) => store_of_snapshot(&restore_options(arguments)),

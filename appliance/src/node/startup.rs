@@ -116,9 +116,10 @@ async fn start_and_run(config: Config, signals: &mut Signals) -> Result<Ending, 
 
 /// Starts all parts in order. Returns `None` if the data is damaged: the next start replaces it.
 async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
-    let start = Instant::now();
+    let start_time = Instant::now();
     log_settings(&config);
     host::raise_open_files();
+    // Enforce the last rules, then take the data directory and the ports.
     let was_open = Enforcer::restore_last_ruleset(config.enforcer()).await;
     let kernel = Enforcer::check(config.enforcer())?;
 
@@ -126,6 +127,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
     let mut listeners = Listeners::bind(&config, &data_dir).await?;
     // Now no other node enforces on this host, and changes by others in its table can be reverted.
     let last_ruleset = Enforcer::keep_last_ruleset(config.enforcer(), &data_dir).await;
+    // Find out which member of which cluster this node is.
     let addresses = listeners.addresses(&config, mode.recorded_hosts(data_dir.path()));
     let mut identity = enter_mode(mode, &config, &data_dir, &listeners, &addresses).await?;
     listeners.close_unneeded(&data_dir);
@@ -135,6 +137,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         );
     }
 
+    // Open the store, and start Raft.
     let mut tasks = Tasks::default();
     let bound = listeners.bound();
     let started = start_member(&config, &data_dir, &identity, &addresses, &mut listeners, &mut tasks).await;
@@ -150,6 +153,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
     let shared_ports = port_alarms::watch_shared(cluster.clone(), config.clone(), bound);
     tasks.spawn_with("shared ports", Lifetime::Finite, shared_ports);
 
+    // Start the enforcement of the stored policy.
     let registry = Registry::new(member.raft.clone(), member.reader.clone());
     registry.local_rules().open(&config.run_dir);
     let tracer = LocalTracer::new(&identity.node_name);
@@ -174,6 +178,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
     };
     let enforcer = Enforcer::start(&context, &registry, &mut tasks);
 
+    // Prepare the default objects, and answer the queries of other members about this host.
     let mut objects = default_objects::objects(&identity.cluster_id, &identity.node_name, &addresses.hosts());
     objects.retain(|object| !cluster.restricted || object.kind() == Kind::Node);
     let connections = LocalConnections {
@@ -196,7 +201,8 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         );
     }
 
-    if identity.has_log || identity.joined.is_some() {
+    let is_existing_cluster = identity.has_log || identity.joined.is_some();
+    if is_existing_cluster {
         // An existing cluster may have no leader now, and the start does not wait for one.
         let creation = retry_default_objects(cluster.clone(), registry.clone(), objects.clone());
         tasks.spawn_with("default objects", Lifetime::Finite, creation);
@@ -209,6 +215,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         node_identity::save(data_dir.path(), &identity)?;
     }
 
+    // Start the background tasks. A removed node runs only some of them.
     member.start_tasks(&cluster, &mut tasks);
     tasks::of_store(&mut tasks, &config, &cluster, &registry, boot_folders);
     tasks::of_identity(&mut tasks, &cluster, &identity);
@@ -219,6 +226,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
 
     tasks.spawn("heap trimming", super::allocator::trim_after_growth());
 
+    // Serve the API, and tell systemd that the node is ready.
     let listening = match &network {
         Some(network) => format!("{} and https://{}", socket.path().display(), network.address()),
         None if cluster.restricted => {
@@ -239,7 +247,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
     tracing::info!(
         "node {} serves on {listening}, {:.0?} after its start",
         identity.node_name,
-        start.elapsed()
+        start_time.elapsed()
     );
     Ok(Some(Box::new(RunningNode { member, enforcer, servers, tasks, cluster, identity, data_dir })))
 }
@@ -275,6 +283,7 @@ fn mark_unused_cluster(config: &Config, data_dir: &DataDir) {
     let (Some(_), Some(token)) = (&config.join, &config.token) else { return };
     let has_objects = |identity: &NodeIdentity, reader: &Reader| {
         let defaults = default_objects::objects(&identity.cluster_id, &identity.node_name, &[]);
+        // If the comparison fails, the node counts as having objects, so it keeps its cluster.
         !default_content::differences(reader, &defaults).is_ok_and(|objects| objects.is_empty())
     };
 
@@ -285,7 +294,7 @@ fn mark_unused_cluster(config: &Config, data_dir: &DataDir) {
     }
 }
 
-/// Returns the error when the node may exit with it.
+/// Passes the error on. For a refused join, it first saves the reason and pauses.
 async fn after_pause(config: &Config, error: StartModeError) -> BoxError {
     if error.is_refused_join() {
         failed_start::leave_reason(config, &error.to_string());

@@ -99,10 +99,12 @@ fn check_host(has_package: bool, prefix: &Path) -> Result<(), CommandError> {
         let copies = copies.join(" ");
         return Err(format!("units from an earlier installation, or masked ones, would hide the new ones; first run: rm -f {copies}").into());
     }
-    match has_package || ["/usr", "/usr/local"].iter().any(|known| prefix == Path::new(known)) {
-        true => Ok(()),
-        false => Err("systemd finds units only with --prefix /usr or /usr/local".into()),
+    let systemd_finds_units =
+        has_package || ["/usr", "/usr/local"].iter().any(|known| prefix == Path::new(known));
+    if !systemd_finds_units {
+        return Err("systemd finds units only with --prefix /usr or /usr/local".into());
     }
+    Ok(())
 }
 
 /// Returns the data directory, and whether the configuration file does not have it yet.
@@ -123,9 +125,11 @@ fn choose_data_dir(flag: Option<String>) -> Result<(String, bool), CommandError>
 
     let drop_in = fs::read_to_string(DROP_INS[0]).unwrap_or_default();
     let old = files::data_dir_in(&drop_in).unwrap_or(DATA_DIR);
-    // The node would form a new cluster, and the boot unit would find no policy.
-    if old != wanted && node_identity::load(Path::new(old))?.is_some() && !DataDir::exists(Path::new(&wanted))
-    {
+    // Without its data, the node would form a new cluster, and the boot unit would find no policy.
+    let leaves_data_behind = old != wanted
+        && node_identity::load(Path::new(old))?.is_some()
+        && !DataDir::exists(Path::new(&wanted));
+    if leaves_data_behind {
         return Err(format!(
             "the data of the node is in {old}; copy it, so that the host has its policy if it reboots meanwhile:\n  \
              systemctl stop appliance && cp -a {old}/. {wanted} && appliance install --data-dir {wanted} && rm -r {old}/*"
@@ -184,7 +188,7 @@ fn adapt_units(data_dir: &str) -> Result<(), CommandError> {
 
 /// Replaces a file atomically, also a program that runs.
 fn write(path: &Path, content: &[u8], mode: u32) -> Result<(), CommandError> {
-    let write = || -> io::Result<()> {
+    let replace = || -> io::Result<()> {
         fs::create_dir_all(path.parent().unwrap_or(path))?;
         let temporary = path.with_extension("new");
         let mut file = File::create(&temporary)?;
@@ -193,7 +197,7 @@ fn write(path: &Path, content: &[u8], mode: u32) -> Result<(), CommandError> {
         file.sync_all()?;
         fs::rename(temporary, path)
     };
-    Ok(write().map_err(cannot("write", path))?)
+    Ok(replace().map_err(cannot("write", path))?)
 }
 
 #[test]

@@ -69,7 +69,7 @@ pub(crate) fn run(args: ResetArgs) -> Result<(), CommandError> {
         false => confirm(&describe(path, args.open).for_people())?,
     }
 
-    // Also a service that fails at each start: after the reset it would succeed, and write a new identity.
+    // Stop the service even if it fails at each start. After the reset its next start would succeed, and write a new identity.
     if is_used_by_service(path) {
         system::run("systemctl", &["stop", "appliance.service"])?;
     }
@@ -86,6 +86,7 @@ pub(crate) fn run(args: ResetArgs) -> Result<(), CommandError> {
         consent::give_for_image(data_dir.path())?;
     }
     if args.open {
+        // Delete the saved rulesets, which the next boot would load, and then the rules in the kernel.
         let mut folders = vec![data_dir.join(layout::DATAPLANE)];
         if is_used_by_service(path) {
             folders.push(BOOT_COPY.into());
@@ -154,6 +155,7 @@ fn describe_result(open: bool) -> Message {
         )
 }
 
+/// Whether the systemd service exists on this host, and has `path` as its data directory.
 fn is_used_by_service(path: &Path) -> bool {
     let is_same = |other: PathBuf| other.canonicalize().ok() == path.canonicalize().ok();
     system::systemd_runs()
