@@ -3,6 +3,9 @@
 //!
 //! The batch continues after an error, as in calicoctl. Only an unreachable node ends it. At a terminal over SSH, the accepted resources
 //! are written in one revision, because a part of them could lock the operator out.
+//!
+//! The *gate* (`write::gate`) checks whether a change can lock the operator out. Its `Forecast` says which resources will be refused, by
+//! their position in the input. The check holds only if exactly the other resources are written.
 
 use std::collections::BTreeMap;
 
@@ -46,6 +49,7 @@ pub(crate) async fn run(
     let Some(manifests) = manifest::read(input, env)? else { return Ok(ExitStatus::Success) };
     let mut batch = Batch::new(verb, flags);
 
+    // `validate` and a client dry run need no node.
     if verb == Verb::Validate || flags.dry_run == Some(DryRun::Client) {
         for manifest in &manifests {
             let checked = if verb == Verb::Create { check_create(manifest) } else { Ok(()) };
@@ -56,6 +60,7 @@ pub(crate) async fn run(
         return batch.finish(env, None).await;
     }
 
+    // All or nothing: a trial or a transaction.
     if flags.atomic || trial.confirm.is_some() {
         if skip_exists {
             return Err("--skip-exists cannot be combined with --atomic and --confirm".into());
@@ -67,6 +72,7 @@ pub(crate) async fn run(
         let client = env.client()?;
         return batch.commit(env, &client, &changes).await;
     }
+    // Otherwise the gate decides whether the resources are written together or one by one.
     let client = env.client()?;
 
     let mut planned = Vec::new();
@@ -346,6 +352,7 @@ impl<'a> Batch<'a> {
         env.console.err(&summary.err);
         env.console.err(&self.places);
 
+        // There is nothing to wait for if the batch has failed without writing anything.
         let should_wait = self.revision > 0 || !summary.failed;
         if should_wait && let Some(client) = client {
             wait::until_enforced(client, self.flags, self.revision, &self.written).await?;
@@ -382,7 +389,8 @@ impl<'a> Batch<'a> {
         let Some(forecast) = &self.forecast else { return false };
 
         self.results.iter().enumerate().any(|(position, entry)| {
-            matches!(entry.result, Err(_) | Ok(Effect::Skipped)) != forecast.refused.contains_key(&position)
+            let is_left_out = matches!(entry.result, Err(_) | Ok(Effect::Skipped));
+            is_left_out != forecast.refused.contains_key(&position)
         })
     }
 }

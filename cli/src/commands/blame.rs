@@ -48,8 +48,9 @@ pub(crate) async fn run(args: &Blame, env: &mut Environment) -> Result<ExitStatu
         };
         let (before, after) = (Value::from(change.before), Value::from(change.after));
         // Stop at a gap, because the history does not keep all versions of large objects.
-        let follows = if versions.is_empty() { !after.is_null() } else { after == older };
-        if !follows || before.is_null() && change.operation != ChangeOperation::Created {
+        let continues_history = if versions.is_empty() { !after.is_null() } else { after == older };
+        let lacks_earlier_version = before.is_null() && change.operation != ChangeOperation::Created;
+        if !continues_history || lacks_earlier_version {
             break;
         }
         versions.push(Version { object: after, revision: Some(whole) });

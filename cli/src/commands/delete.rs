@@ -110,7 +110,8 @@ async fn delete_selected(args: &Delete, env: &mut Environment) -> Result<ExitSta
         )
         .into());
     }
-    delete_all(args, &deletions, env, Some(&client).filter(|_| !is_client_dry_run(args))).await
+    let client = if is_client_dry_run(args) { None } else { Some(&client) };
+    delete_all(args, &deletions, env, client).await
 }
 
 fn is_client_dry_run(args: &Delete) -> bool {
@@ -125,6 +126,7 @@ fn listed(kind: Kind, item: &Value) -> Deletion {
     }
 }
 
+/// Deletes the objects in a trial, in a transaction, or as the gate decides. `client` is `None` in a client dry run.
 async fn delete_all(
     args: &Delete,
     deletions: &[Deletion],
@@ -150,17 +152,17 @@ async fn delete_all(
     }
 
     // The client and its permit. A client dry run has neither.
-    let mut node = None;
+    let mut permitted = None;
     if let Some(client) = client {
         match batch.guard(env, client, &changes, forbidden(deletions), args.skip_not_exists).await? {
             Guarded::Done(exit) => return Ok(exit),
-            Guarded::OneByOne(checked) => node = Some((client, checked)),
+            Guarded::OneByOne(checked) => permitted = Some((client, checked)),
         }
     }
 
     let waits = args.write.wait && args.write.dry_run.is_none();
     for deletion in deletions {
-        let result = match &node {
+        let result = match &permitted {
             None => Ok(Written::local(Effect::Deleted)),
             Some((client, checked)) if waits => {
                 delete_and_find_revision(args, client, checked, deletion).await

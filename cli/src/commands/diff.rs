@@ -44,6 +44,7 @@ async fn between_revisions(
     let to = match to {
         Some(to) => past::find_revision(&client, to, env).await?,
         None => {
+            // Any list has the current revision as its version.
             let newest = client.get(&collection_path(Kind::Tier, None)).await?;
             object::version(&newest).parse().unwrap_or_default()
         }
@@ -58,7 +59,8 @@ async fn between_revisions(
             let text = |item: &Value| yaml::write(&object::without_volatile_fields(item.clone()));
             Ok(object::items(&list).iter().map(|item| (object::key(kind, item), text(item))).collect())
         };
-        let (before, after) = match async { Ok((texts(from).await?, texts(to).await?)) }.await {
+        let read_both = async { Ok((texts(from).await?, texts(to).await?)) };
+        let (before, after) = match read_both.await {
             Ok(both) => both,
             Err(error) if error.is_unknown_kind(kind) => continue,
             Err(ClientError::Api(error)) if error.code == 410 && !Kind::POLICY.contains(&kind) => {
@@ -95,6 +97,7 @@ async fn with_manifests(args: &Diff, env: &mut Environment) -> Result<ExitStatus
     // A broken test must not hide the difference.
     env.skip_tests = Some("diff".to_owned());
     let client = env.client()?;
+    // A failure outranks a difference, so `Differs` replaces only `Success`.
     let mut status = ExitStatus::Success;
     for manifest in &manifests {
         match difference(&client, manifest, &manifests).await {
@@ -121,6 +124,7 @@ async fn with_manifests(args: &Diff, env: &mut Environment) -> Result<ExitStatus
         }
     }
 
+    // The stored objects that `--prune` would delete.
     let surplus = match &labels {
         Some(labels) => prune::find(env, &client, &args.input, labels, &manifests).await?,
         None => Vec::new(),

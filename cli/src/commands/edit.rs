@@ -52,7 +52,8 @@ pub(crate) async fn run(args: &Edit, env: &mut Environment) -> Result<ExitStatus
     let mut refusal = Message::default();
     loop {
         let edited = edit(&env.editor, file.path(), &refusal.to_string(), &text)?;
-        if edited == text && !refusal.is_empty() {
+        let has_given_up = edited == text && !refusal.is_empty();
+        if has_given_up {
             return Err(unsaved(refusal.into(), file));
         }
         if edited == text || edited.trim().is_empty() {
@@ -61,18 +62,25 @@ pub(crate) async fn run(args: &Edit, env: &mut Environment) -> Result<ExitStatus
         }
 
         let parsed = parse(&edited, &target, &mut env.console);
-        let changes = parsed.iter().map(|object| Change::new("replace", target.clone(), object.clone()));
-        let changes = Vec::from_iter(changes);
+        let changes = match &parsed {
+            Ok(object) => vec![Change::new("replace", target.clone(), object.clone())],
+            Err(_) => Vec::new(),
+        };
         let examined = match gate::examine(env, &client, Objects::Transaction(&changes)).await {
             Ok(examined) => examined,
             Err(error) => return Err(unsaved(error.into(), file)),
         };
 
-        let direct = examined.direct(false).filter(|_| args.trial.confirm.is_none());
-        let result = match (parsed, direct) {
+        // Without a permit for a direct write, the change becomes a trial: the gate demands one, or the operator has asked for one.
+        let is_dry_run = false;
+        let direct_permit = examined.direct(is_dry_run);
+        let wants_trial = args.trial.confirm.is_some();
+        let permit = if wants_trial { None } else { direct_permit };
+        let result = match (parsed, permit) {
             (Ok(object), None) => {
+                let has_now_flag = false;
                 let automatic =
-                    args.trial.confirm.is_none().then(|| automatic::announce(env, examined.risk(), false));
+                    (!wants_trial).then(|| automatic::announce(env, examined.risk(), has_now_flag));
                 let trial = automatic.as_ref().unwrap_or(&args.trial);
                 let duration = trial.confirm.unwrap_or_default();
 
@@ -151,7 +159,9 @@ fn parse(text: &str, target: &ResourceKey, console: &mut Console) -> Result<Valu
     if object["kind"] != target.kind.name() || object::key(target.kind, &object) != *target {
         return Err(format!("kind, name and namespace cannot be changed: this is {target}"));
     }
-    warnings.iter().for_each(|warning| console.warn(format!("{target}: {warning}")));
+    for warning in &warnings {
+        console.warn(format!("{target}: {warning}"));
+    }
     // The node warns of the same fields, so suppress its copies.
     console.warnings().ignore(warnings.iter().map(|warning| format!("{target}: {warning}")));
     Ok(object)
@@ -160,22 +170,33 @@ fn parse(text: &str, target: &ResourceKey, console: &mut Console) -> Result<Valu
 /// The message about a refused text. The editor shows the message above the text, which shifts the line numbers. So the message is built
 /// twice: once to count its lines, and once with the shifted numbers.
 fn describe(refusal: &Refusal, text: &str, target: &ResourceKey, path: &Path) -> Message {
-    let below = |lines: usize| {
-        match yaml::document(&format!("{}{text}", "\n".repeat(lines))) {
+    let unshifted = describe_shifted(refusal, text, target, path, 0);
+    let lines_above = HEADER.lines().count() + unshifted.to_string().lines().count();
+    describe_shifted(refusal, text, target, path, lines_above)
+}
+
+/// The message about a refused text that has `lines_above` other lines before it in the file.
+fn describe_shifted(
+    refusal: &Refusal,
+    text: &str,
+    target: &ResourceKey,
+    path: &Path,
+    lines_above: usize,
+) -> Message {
+    match yaml::document(&format!("{}{text}", "\n".repeat(lines_above))) {
         Err(error) => Message::from(error.to_string()),
         Ok(Some(mut node)) if !refusal.fields.is_empty() => {
             manifest::normalize(target.kind, &mut node);
             let source = Source { file: path.display().to_string(), document: 1, line: node.line };
             let origin = Origin { source, target: target.clone(), node: Arc::new(node) };
-format!("{}\n  {}", refusal.text.to_string().trim_end(), origin.places(refusal)).into()
+            format!("{}\n  {}", refusal.text.to_string().trim_end(), origin.places(refusal)).into()
         }
-        _ if refusal.cause == FailureCause::StaleVersion => refusal.text.clone().then(
-            ": another client has changed the object meanwhile. To replace that change, delete the line resourceVersion.",
-        ),
+        _ if refusal.cause == FailureCause::StaleVersion => {
+            let advice = ": another client has changed the object meanwhile. To replace that change, delete the line resourceVersion.";
+            refusal.text.clone().then(advice)
+        }
         _ => refusal.text.clone(),
     }
-    };
-    below(HEADER.lines().count() + below(0).to_string().lines().count())
 }
 
 /// Keeps the edited file, and adds its path to the error.

@@ -31,7 +31,10 @@ fn describe(kind: Kind, path: &str, definition: &Value, recursive: bool) -> Stri
         text += &format!("\nFIELDS:\n{}", fields(field_names::object(definition), 2, recursive));
     }
     let main = ["spec", "status"].into_iter().find(|field| definition["properties"][field].is_object());
-    if let Some(main) = main.filter(|_| path.is_empty() && !recursive) {
+    if let Some(main) = main
+        && path.is_empty()
+        && !recursive
+    {
         text += &format!("The fields of {main}: appliance ctl explain {}.{main}\n", kind.singular());
     }
     text

@@ -67,11 +67,11 @@ pub(crate) async fn run(args: &History, env: &mut Environment) -> Result<ExitSta
     let (mut history, mut revisions) = (Revisions::new(&client, &subject), Vec::new());
 
     // The view shows commands. A user who names a kind works with YAML, and gets the table of objects instead.
-    let has_view = is_table && matches!(subject, Subject::Edits | Subject::Bans(_));
-    let is_view = has_view && env.console.will_show_view(OutputFormat::Table);
+    let subject_has_view = is_table && matches!(subject, Subject::Edits | Subject::Bans(_));
+    let shows_view = subject_has_view && env.console.will_show_view(OutputFormat::Table);
     let hides_bookkeeping =
-        is_view && format == Format::Table && matches!(subject, Subject::Edits) && args.author.is_none();
-    history.with_commands = args.commands || !is_table || is_view;
+        shows_view && format == Format::Table && matches!(subject, Subject::Edits) && args.author.is_none();
+    history.with_commands = args.commands || !is_table || shows_view;
     history.is_stale = args.stale;
     history.host = host;
     history.search.clone_from(&args.search);
@@ -88,10 +88,11 @@ pub(crate) async fn run(args: &History, env: &mut Environment) -> Result<ExitSta
         }
         let spec = &revision.spec;
         // Hide the revisions that only start or revert a trial. `history trial` lists them.
-        let is_hidden = spec.is_only_trial() && matches!(subject, Subject::All | Subject::Edits);
-        let is_hidden = is_hidden || (hides_bookkeeping && views::history::is_bookkeeping(spec));
-        if !is_hidden && args.author.as_ref().is_none_or(|name| *name == spec.author || *name == spec.person)
-        {
+        let is_hidden_trial = spec.is_only_trial() && matches!(subject, Subject::All | Subject::Edits);
+        let is_hidden = is_hidden_trial || (hides_bookkeeping && views::history::is_bookkeeping(spec));
+        let is_by_author =
+            args.author.as_ref().is_none_or(|name| *name == spec.author || *name == spec.person);
+        if !is_hidden && is_by_author {
             revisions.push(object);
         }
     }
@@ -108,7 +109,7 @@ pub(crate) async fn run(args: &History, env: &mut Environment) -> Result<ExitSta
     let has_older = revisions.len() > limit;
     revisions.truncate(limit);
 
-    let viewed = Vec::from_iter(revisions.iter().filter(|_| is_view).map(read_revision));
+    let viewed = if shows_view { Vec::from_iter(revisions.iter().map(read_revision)) } else { Vec::new() };
     let text = match args.commands && is_table {
         true => table_of_commands(&revisions),
         false => get::render_list(&format, Kind::Revision, revisions)?,
@@ -120,7 +121,7 @@ pub(crate) async fn run(args: &History, env: &mut Environment) -> Result<ExitSta
         .for_terminal(|screen| {
             views::history::render(screen, &viewed, history.current, env.now.into(), is_wide)
         })
-        .without_view_if(!has_view);
+        .without_view_if(!subject_has_view);
     env.console.print(printout);
 
     if has_older && is_table {

@@ -58,11 +58,11 @@ pub(crate) async fn run(args: &Label, env: &mut Environment) -> Result<ExitStatu
         objects.push(request.read(&client, args, name, args.trial.confirm.is_some()).await?);
     }
     let changes = |objects: &[Labelled]| Vec::from_iter(objects.iter().map(|object| object.change.clone()));
-    let question = PlanRequest::of(changes(&objects));
+    let plan_request = PlanRequest::of(changes(&objects));
     let is_offline = args.write.dry_run == Some(DryRun::Client);
     if !args.impact
         && !is_offline
-        && let Some(planned) = question.for_terminal(env, &client).await
+        && let Some(planned) = plan_request.for_terminal(env, &client).await
         && !planned.plan.is_empty()
     {
         planned.show_as_paragraph(env, PlanView::default());
@@ -77,16 +77,19 @@ pub(crate) async fn run(args: &Label, env: &mut Environment) -> Result<ExitStatu
         gate::examine(env, &client, Objects::Updates(&changes(&objects))).await?;
         client.outcome().record().changed =
             objects.iter().any(|object| object.change.object != object.stored);
-        return question.print_impact(env, &client).await.map(|()| ExitStatus::Success);
+        return plan_request.print_impact(env, &client).await.map(|()| ExitStatus::Success);
     }
 
+    // Pass the gate. A client dry run needs no permit, because it writes nothing.
     let mut checked = None;
     if !is_offline {
         let examined = gate::examine(env, &client, Objects::Updates(&changes(&objects))).await?;
         checked = examined.direct(args.write.dry_run.is_some());
         if checked.is_none() {
+            // The gate demands a trial, which can need other objects than a direct write.
+            let is_trial = true;
             for object in &mut objects {
-                *object = request.read(&client, args, &object.name, true).await?;
+                *object = request.read(&client, args, &object.name, is_trial).await?;
             }
             return automatic::run(env, &examined, &changes(&objects)).await;
         }
@@ -115,10 +118,13 @@ impl<'a> Request<'a> {
         };
         let [first, second, rest @ ..] = words else { return Err(too_few().into()) };
 
-        if let (Some(kind), false) = (Kind::from_alias(first), rest.is_empty()) {
+        // `node web1 web2 role=web`: the first word after the kind is always a name, and the last word always a label.
+        if let Some(kind) = Kind::from_alias(first)
+            && !rest.is_empty()
+        {
             let is_name = |word: &&String| !args.remove && !word.contains('=');
-            let (names, labels) =
-                words[1..].split_at(1 + rest[..rest.len() - 1].iter().take_while(is_name).count());
+            let further_names = rest[..rest.len() - 1].iter().take_while(is_name).count();
+            let (names, labels) = words[1..].split_at(1 + further_names);
 
             let labels = labels.iter().map(|label| LabelChange::parse(label, args.remove, args.overwrite));
             return Ok(Request {
@@ -129,19 +135,19 @@ impl<'a> Request<'a> {
             });
         }
 
+        // `web1,web2 role=web`: the names end at the first word that is no host.
         let hosts = fleet::hosts(&env.client()?).await?;
         let is_host = |word: &&String| word.split(',').all(|name| hosts.contains_key(&name.to_lowercase()));
         let (names, labels) = words.split_at(words[..words.len() - 1].iter().take_while(is_host).count());
 
-        let unknown = labels
-            .first()
-            .filter(|word| names.is_empty() || (!args.remove && labels.len() > 1 && !word.contains('=')));
-        if let Some(unknown) = unknown {
+        let is_meant_as_host =
+            |word: &&String| names.is_empty() || (!args.remove && labels.len() > 1 && !word.contains('='));
+        if let Some(unknown) = labels.first().filter(is_meant_as_host) {
+            let looks_like_kind_and_name =
+                names.is_empty() && !rest.is_empty() && !second.contains('=') && !is_host(&second);
             return Err(match kind(first) {
                 Ok(_) => too_few(),
-                Err(error)
-                    if names.is_empty() && !rest.is_empty() && !second.contains('=') && !is_host(&second) =>
-                {
+                Err(error) if looks_like_kind_and_name => {
                     Message::from(format!("failed to get {first} {second}, error ")).then(error)
                 }
                 Err(_) => Message::from(format!("nothing was changed, because there is no host {unknown}; "))
@@ -151,10 +157,11 @@ impl<'a> Request<'a> {
             .into());
         }
 
+        let overwrite = true;
         let labels = labels
             .iter()
             .flat_map(|word| word.split(','))
-            .map(|label| LabelChange::parse(label, args.remove, true));
+            .map(|label| LabelChange::parse(label, args.remove, overwrite));
         let names = names.iter().flat_map(|word| word.split(',')).map(str::to_lowercase).collect();
         Ok(Request { kind: Kind::Node, kind_word: None, names, labels: labels.collect::<Result<_, _>>()? })
     }

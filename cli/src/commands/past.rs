@@ -140,7 +140,8 @@ impl Revisions<'_> {
     }
 
     pub(crate) async fn next(&mut self) -> Result<Option<Value>, CommandError> {
-        if let Some(token) = self.token.take_if(|_| self.page.as_slice().is_empty()) {
+        let needs_page = self.page.as_slice().is_empty();
+        if needs_page && let Some(token) = self.token.take() {
             let usual_page = if self.with_commands { PAGE_WITH_COMMANDS } else { PAGE_REVISIONS };
             let limit = self.first_page.take().unwrap_or(usual_page).to_string();
             let query = [

@@ -43,12 +43,12 @@ pub(crate) async fn run(args: &Patch, env: &mut Environment) -> Result<ExitStatu
     warnings.add(empty_conditions::find(kind, &patch).iter().map(|warning| format!("{target}: {warning}")));
 
     let change = |stored: &Value| -> Result<Value, String> {
-        let typed = patched(args.patch_type, stored, &patch)?;
-        let mut node = Node::from_value(typed.clone(), 1);
+        let as_patched = patched(args.patch_type, stored, &patch)?;
+        let mut node = Node::from_value(as_patched.clone(), 1);
         warnings
             .add(manifest::normalize(kind, &mut node).iter().map(|warning| format!("{target}: {warning}")));
         let mut object = node.to_value();
-        keep_untouched(&mut object, &typed, stored);
+        keep_untouched(&mut object, &as_patched, stored);
         Ok(object)
     };
 
@@ -102,12 +102,14 @@ async fn replacement(
 }
 
 /// Undoes the normalising of values that the patch has not changed. A stored port `8000-9000` is a name, and must not become a range.
+///
+/// The three values are the same part of the object: `stored` before the patch, `typed` after it, and `normalized` after normalising.
 fn keep_untouched(normalized: &mut Value, typed: &Value, stored: &Value) {
     match normalized {
         _ if typed == stored => *normalized = stored.clone(),
         Value::Object(members) => {
             for (name, member) in members {
-                if let Some((typed, stored)) = typed.get(name).zip(stored.get(name)) {
+                if let (Some(typed), Some(stored)) = (typed.get(name), stored.get(name)) {
                     keep_untouched(member, typed, stored);
                 }
             }
@@ -118,6 +120,7 @@ fn keep_untouched(normalized: &mut Value, typed: &Value, stored: &Value) {
             for (index, (item, typed)) in
                 items.iter_mut().zip(typed.as_array().into_iter().flatten()).enumerate()
             {
+                // An item that has only moved is compared with its equal, and any other with the stored item at its position.
                 if let Some(stored) = stored.iter().find(|stored| *stored == typed).or(stored.get(index)) {
                     keep_untouched(item, typed, stored);
                 }

@@ -41,7 +41,7 @@ pub(crate) fn labels(flags: &PruneFlags) -> Result<Option<String>, CommandError>
 
 /// Whether a selector requires some label. Any other selector, such as `a!=b`, would also match objects that never came from the input.
 fn requires_label(labels: &str) -> bool {
-    // The values in parentheses have commas too.
+    // Drop the text in parentheses, as in `env in (a,b)`, because its commas do not separate requirements.
     let outside: String = labels.split(['(', ')']).step_by(2).collect();
     outside.split(',').any(|one| !one.trim().is_empty() && !one.contains('!') && !one.contains(" notin"))
 }
@@ -63,9 +63,9 @@ pub(crate) async fn apply(
         surplus.iter().map(|(target, stored)| Change::deletion(target, Some(object::version(stored)))),
     );
     if let Some(duration) = trial.confirm {
-        surplus
-            .iter()
-            .for_each(|(target, _)| env.console.out(&format!("{target} is deleted if you confirm\n")));
+        for (target, _) in &surplus {
+            env.console.out(&format!("{target} is deleted if you confirm\n"));
+        }
         return start::run_yaml(env, trial, duration, &changes).await;
     }
 
@@ -137,10 +137,10 @@ pub(super) async fn find(
 /// The first requirement of the form `key=value` that an object does not meet.
 fn missing_label<'a>(object: &Value, labels: &'a str) -> Option<&'a str> {
     labels.split(',').find(|requirement| {
-        let pair = requirement.split_once('=').filter(|(key, _)| !key.ends_with('!'));
-        pair.is_some_and(|(key, value)| {
-            object["metadata"]["labels"][key.trim()] != value.trim_start_matches('=').trim()
-        })
+        let Some((key, value)) = requirement.split_once('=') else { return false };
+        let is_negated = key.ends_with('!');
+        // `key==value` means the same as `key=value`.
+        !is_negated && object["metadata"]["labels"][key.trim()] != value.trim_start_matches('=').trim()
     })
 }
 

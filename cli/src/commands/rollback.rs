@@ -146,7 +146,8 @@ async fn restore(
     env.default_reason(rollback::reason(revision, undo));
     let spec = CommandSpec { rollback: Some(spec), show_objects: flags.impact, ..CommandSpec::default() };
     let mut command = PendingCommand::new(env, spec)?;
-    let plan = command.plan(env, false).await;
+    let is_wide = false;
+    let plan = command.plan(env, is_wide).await;
     let report = |env: &mut Environment, status: &CommandStatus| {
         if status.changed != Some(true) {
             return say_unchanged(env, revision, undo);
@@ -159,8 +160,10 @@ async fn restore(
         }
     };
 
+    // The gate can let a plain `undo` at a terminal pass without a trial.
     let mut kind = WriteKind::Restore;
-    if shown == Shown::Commands && !is_dry_run && !flags.now && !flags.asks_for_trial() && plan.is_some() {
+    let is_plain_undo = shown == Shown::Commands && !is_dry_run && !flags.now && !flags.asks_for_trial();
+    if is_plain_undo && plan.is_some() {
         let changes = command.changes().await?;
         kind = gate::kind_of_undo(env, &command.client, changes).await;
     }
@@ -179,23 +182,23 @@ async fn restore(
     let status = command.write(env, &checked).await?;
     report(env, &status);
     if flags.impact {
-        command.print_impact(env, &status, false).await?;
+        command.print_impact(env, &status, is_wide).await?;
     }
     if is_dry_run {
         return Ok(ExitStatus::Success);
     }
 
-    let mut written = 0;
+    let mut written_revision = 0;
     if status.changed == Some(true) {
         let verb = if undo { "Undid" } else { "Restored" };
         env.console.say_either(
             &format!("{verb} revision {revision} as revision {}.\n", status.revision),
             format!("{verb} change {revision}. This is change {}.\n", status.revision),
         );
-        written = status.revision;
+        written_revision = status.revision;
     }
     let waiting = WriteFlags { wait: flags.wait, timeout: flags.timeout, ..WriteFlags::default() };
-    wait::until_enforced(&command.client, &waiting, written, &[]).await?;
+    wait::until_enforced(&command.client, &waiting, written_revision, &[]).await?;
     Ok(ExitStatus::Success)
 }
 

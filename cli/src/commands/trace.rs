@@ -79,6 +79,7 @@ pub(crate) async fn run(args: &Trace, env: &mut Environment) -> Result<ExitStatu
     let data = if has_labels { json!(results) } else { results.pop().unwrap_or_default()["status"].take() };
     env.console.print(Printout::in_format(args.output.into()).data(|| data));
 
+    // Several pairs have a verdict as their exit status only if they all agree.
     verdicts.dedup();
     Ok(match &verdicts[..] {
         [Some(OpenEnum::Known(Verdict::Allow))] => ExitStatus::Success,
@@ -106,10 +107,12 @@ fn ends(args: &Trace) -> Result<(String, String), CommandError> {
 /// Replaces the name of a service by its port, because the node does not have the names of this machine.
 pub(crate) fn with_port_number(to: &str, services: &Services) -> Result<String, CommandError> {
     let is_address = to.split('/').next().is_some_and(|server| server.parse::<IpAddr>().is_ok());
-    let named = to
-        .rsplit_once(':')
-        .filter(|(_, service)| service.starts_with(char::is_alphabetic) && !service.contains(']'));
-    let Some((server, service)) = named.filter(|_| !is_address) else { return Ok(to.to_owned()) };
+    let Some((server, service)) = to.rsplit_once(':') else { return Ok(to.to_owned()) };
+    // The last group of an IPv6 address, as in `fd00::a` or `[fd00::a]`, looks like a name too.
+    let names_service = !is_address && service.starts_with(char::is_alphabetic) && !service.contains(']');
+    if !names_service {
+        return Ok(to.to_owned());
+    }
 
     let without_brackets = server.trim_matches(['[', ']']);
     if service == "ping" {
@@ -145,8 +148,9 @@ pub(crate) async fn pairs(
             continue;
         };
 
-        let (labels, port) =
-            end.split_at(end[equals..].find([':', '/']).map_or(end.len(), |length| equals + length));
+        // Split `role=db:5432` into the labels and the port.
+        let labels_end = end[equals..].find([':', '/']).map_or(end.len(), |length| equals + length);
+        let (labels, port) = end.split_at(labels_end);
         let hosts = fleet::resolve(client, &[labels.to_owned()]).await?;
         ends.push(hosts.iter().map(|host| format!("{host}{port}")).collect());
     }

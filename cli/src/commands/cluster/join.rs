@@ -61,12 +61,12 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
     let (address, given_token) = address_and_token(&args)?;
     let client = local_client(env, "join")?;
 
-    // Find out whether the node runs. If it does, `earlier` is its member id before the join.
-    let mut earlier = None;
+    // Find out whether the node runs. If it does, `earlier_id` is its member id before the join.
+    let mut earlier_id = None;
     let is_stopped = args.data_dir.is_some()
         || match client.get_without_retry(path::STATUS).await {
             Ok(status) => {
-                earlier = cluster_status::read(&status).ok().map(|status| status.node);
+                earlier_id = cluster_status::read(&status).ok().map(|status| status.node);
                 false
             }
             // With another socket, the default data directory is probably not the right one either.
@@ -79,6 +79,8 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
         };
 
     let offers_handover = env.interactive && !args.yes && !args.discard && !args.keep_rules;
+
+    // Build the request. A token that is missing, or is `-`, is read from the operator.
     let text = match given_token.filter(|token| token != "-") {
         Some(token) => token,
         None => {
@@ -96,7 +98,7 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
         return join_while_stopped(env, data_dir, request, yes).await;
     }
 
-    // A person who has not chosen a flag is offered to bring the rules along.
+    // A person who has not chosen a flag is offered the *handover*: to bring the rules of this host into the cluster.
     let mut consent = Consent::if_dangerous(yes);
     if offers_handover && let Some(summary) = handover_summary(&client, &request).await? {
         request.keep_rules = true;
@@ -109,6 +111,7 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
     }
     let checked = untried.pass(env, consent)?;
 
+    // Join. The ports of the host are listed first, to report afterwards what the join has closed.
     env.console.err(format!("Joining the cluster at {}\n", request.address));
     let activity = client.progress().begin("waiting until the cluster accepts this host");
     let before = own_exposure(&client).await.ok();
@@ -118,7 +121,7 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
     }
 
     let member = switched.member.clone();
-    let is_new_member = earlier.as_ref() != Some(&member.id);
+    let is_new_member = earlier_id.as_ref() != Some(&member.id);
     env.console.outcome().record().changed = is_new_member;
     if is_new_member {
         env.console.err(format!("Accepted as {}; waiting for the rules\n", member.name));
@@ -140,6 +143,7 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
     let status = wait_until_following(&client, &switched, is_new_member).await?;
     drop(activity);
 
+    // Report the result.
     let (name, cluster, others) = (&member.name, &status.cluster, status.members.len() - 1);
     let news = if is_new_member { format!("{name} has joined. ") } else { String::new() };
     env.console.say_either(
@@ -262,7 +266,9 @@ async fn show_past_plan(
     let mut shows_own_ports = false;
     if let Some(mut planned) = PlanRequest::of_join(host).for_terminal(env, client).await {
         let groups = &mut planned.plan.change.groups;
-        groups.iter_mut().for_each(|group| group.hosts.retain(|name| was_open || name != host));
+        for group in groups.iter_mut() {
+            group.hosts.retain(|name| was_open || name != host);
+        }
         groups.retain(|group| !group.hosts.is_empty());
         shows_own_ports = groups.iter().flat_map(|group| &group.hosts).any(|name| name == host);
 
@@ -330,10 +336,12 @@ async fn wait_until_following(
         let report = NodeReport::read(&client.get(&report_path).await.unwrap_or_default());
         let Some(LostChanges { opens, closes_ssh, .. }) = report.lost_changes.as_deref() else { continue };
         // An older node reports neither what would open nor a consent.
-        if !opens.is_empty()
-            && !has_consent
-            && held_since.get_or_insert_with(Instant::now).elapsed() >= COMPARISON_TIME
-        {
+        let keeps_last_rules = !opens.is_empty() && !has_consent;
+        if !keeps_last_rules {
+            continue;
+        }
+        let since = *held_since.get_or_insert_with(Instant::now);
+        if since.elapsed() >= COMPARISON_TIME {
             // `--discard` has no effect on a member that has followed its cluster.
             let or_discard = if is_new_member { ", or repeat the join with --discard" } else { "" };
             let effect =

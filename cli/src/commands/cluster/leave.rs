@@ -106,13 +106,13 @@ async fn leave(
         false => why,
     })?;
 
-    let rest = match opens {
+    let remedy = match opens {
         true => Message::from("\nBlocks may still apply. To open it: ").shell(OPEN_COMMAND),
         false => {
             Message::from("\nIts Node is still stored. On a member, run: ").ctl(format!("delete node {name}"))
         }
     };
-    let unfinished = |why: CommandError| why.context(format!("{name} is removed, but ")).then(&rest);
+    let unfinished = |why: CommandError| why.context(format!("{name} is removed, but ")).then(&remedy);
     let noticed = wait_for_status(local, WAIT_MAX, ClusterStatus::is_removed).await;
     noticed.map_err(|last| unfinished(format!("its node has not noticed that ({last})").into()))?;
     if !opens {
@@ -148,7 +148,7 @@ async fn open(local: &Client, checked: &Checked, name: &str) -> Result<Message, 
 fn check(status: &ClusterStatus) -> Result<&MemberStatus, Message> {
     let own = status.answering_member().ok_or("the node does not know its own member yet; try again")?;
     let name = &own.name;
-    let voters = status.voters().count() - usize::from(own.role == MemberRole::Voter);
+    let other_voters = status.voters().count() - usize::from(own.role == MemberRole::Voter);
     let reachable = status.voters().filter(|voter| voter.reachable && voter.id != own.id).count();
     let why = if status.is_removed() {
         Message::from(format!("{name} has left its cluster already. To open it: ")).shell(OPEN_COMMAND)
@@ -165,10 +165,10 @@ fn check(status: &ClusterStatus) -> Result<&MemberStatus, Message> {
             .then(" says what to do. ")
             .then("If it is lost for good: ")
             .shell("appliance reset")
-    } else if voters == 0 {
+    } else if other_voters == 0 {
         Message::from(format!("{name} is the only voter. First promote another member: "))
             .ctl("member promote NAME")
-    } else if reachable <= voters / 2 {
+    } else if reachable <= other_voters / 2 {
         Message::from(format!(
             "without {name}, the cluster would have no quorum. First start or remove the voters that are not reachable"
         ))
@@ -198,8 +198,10 @@ fn ask_whether_to_open(env: &mut Environment, name: &str, has_nat: bool) -> Resu
 }
 
 async fn delete_node(client: &Client, own: &MemberStatus, permit: &dyn Permit) -> Result<(), CommandError> {
-    let deleted =
-        Writer::new(client, permit).delete(&ResourceKey::global(Kind::Node, &own.name), None, true).await;
+    let (any_version, skip_not_exists) = (None, true);
+    let deleted = Writer::new(client, permit)
+        .delete(&ResourceKey::global(Kind::Node, &own.name), any_version, skip_not_exists)
+        .await;
     deleted.map(drop).map_err(|error| error.into_command_error("the Node cannot be deleted: "))
 }
 

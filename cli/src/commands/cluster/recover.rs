@@ -48,7 +48,8 @@ pub(crate) async fn run(args: &Recover, env: &mut Environment) -> Result<ExitSta
         .into());
     }
 
-    env.console.err(describe_losses(&status, &name, env.console.screen().is_some()));
+    let is_for_person = env.console.screen().is_some();
+    env.console.err(describe_losses(&status, &name, is_for_person));
     check_for_election(args, &status)?;
     check_for_newer_data(args, &status, &name)?;
 
@@ -68,7 +69,8 @@ pub(crate) async fn run(args: &Recover, env: &mut Environment) -> Result<ExitSta
     Ok(ExitStatus::Success)
 }
 
-/// The state of each member, and what a recovery loses. A person needs no positions in the logs, because the command compares them.
+/// Describes the state of each member, and what a recovery loses. `here` is the name of the answering member. The table for a person
+/// leaves out the log positions, because the command compares them itself.
 fn describe_losses(status: &ClusterStatus, here: &str, is_for_person: bool) -> String {
     let number = |number: Option<u64>| number.map_or_else(|| "?".to_string(), |number| number.to_string());
 
@@ -173,7 +175,7 @@ fn check_for_newer_data(args: &Recover, status: &ClusterStatus, here: &str) -> R
     }
 }
 
-/// Asks for the cluster id, because "yes" is typed too easily. Returns what is left to ask.
+/// Asks for the cluster id, because "yes" is typed too easily. Returns the consent that the gate must still obtain.
 fn confirm(args: &Recover, status: &ClusterStatus, env: &mut Environment) -> Result<Consent, CommandError> {
     let typed = match &args.cluster {
         Some(cluster) => cluster.clone(),

@@ -17,7 +17,7 @@ use crate::views::words::{duration, many};
 use crate::write::gate::{Consent, Untried};
 
 pub(super) async fn run(args: &MemberRemove, env: &mut Environment) -> Result<ExitStatus, CommandError> {
-    let is_plain = args.labels.is_empty() && args.silent_for.is_none() && !args.purge && !args.dry_run;
+    let has_only_names = args.labels.is_empty() && args.silent_for.is_none() && !args.purge && !args.dry_run;
 
     match &args.members[..] {
         [label, ..] if label.contains('=') => {
@@ -25,7 +25,7 @@ pub(super) async fn run(args: &MemberRemove, env: &mut Environment) -> Result<Ex
         }
         [name] if args.stolen => remove_stolen(name, args.yes, env).await,
         _ if args.stolen => Err("--stolen takes one host, because each has its own report".into()),
-        [name] if is_plain => remove(name, args.yes, env).await,
+        [name] if has_only_names => remove(name, args.yes, env).await,
         _ => remove_several(args, env).await,
     }
 }
@@ -163,11 +163,12 @@ async fn remove_stolen(name: &str, yes: bool, env: &mut Environment) -> Result<E
     let client = env.client()?;
     let request = MemberChange::RemoveStolen(name);
 
-    let mut consent = Consent::Given;
-    if !yes {
+    let consent = if yes {
+        Consent::Given
+    } else {
         let preview = post(&client, &DryRunOnly, &request).await?;
-        consent = Consent::Always(preview.text());
-    }
+        Consent::Always(preview.text())
+    };
     let change = AdminChange::RemoveStolen { host: name.to_owned() };
     let checked = Untried::of_cluster(env, &client, change).await.pass(env, consent)?;
 

@@ -100,6 +100,7 @@ async fn restore(args: SnapshotRestore, env: &mut Environment) -> Result<ExitSta
     if output != OutputFormat::Table {
         env.console.screens.out = None;
     }
+    // Show what the restore would change, and get the consent of the operator.
     let untried = Untried::of_stopped_node(env, StoppedChange::Restore(arguments.clone())).await;
     let consent = match &kept_hosts {
         Some(hosts) => {
@@ -114,11 +115,11 @@ async fn restore(args: SnapshotRestore, env: &mut Environment) -> Result<ExitSta
     let activity = progress.begin(format_args!("restoring {}", arguments.file.display()));
     let restore = env.offline.restore;
     let restoring = tokio::task::spawn_blocking(move || restore(&checked, arguments));
-    let (made, warning) = restoring.await.map_err(|error| error.to_string())??;
+    let (restored, warning) = restoring.await.map_err(|error| error.to_string())??;
     drop(activity);
 
-    let mut result = json!(made);
-    let details = fields(&json!(Restored { kept_hosts: None, ..made.clone() }));
+    let mut result = json!(restored);
+    let details = fields(&json!(Restored { kept_hosts: None, ..restored.clone() }));
     if let Some(warning) = warning {
         result["warnings"] = json!([warning.to_string()]);
         env.console.warn(warning);
@@ -131,7 +132,7 @@ async fn restore(args: SnapshotRestore, env: &mut Environment) -> Result<ExitSta
     let printout = Printout::in_format(output)
         .data(|| result)
         .for_pipe(|| format!("{details}Start this host with --data-dir {directory}, {next}\n"))
-        .for_terminal(|screen| views::snapshot::restored(screen, &made));
+        .for_terminal(|screen| views::snapshot::restored(screen, &restored));
     env.console.print(printout);
     Ok(ExitStatus::Success)
 }

@@ -34,7 +34,7 @@ pub(crate) async fn run(args: &OutputFlag, env: &mut Environment) -> Result<Exit
     let client = env.client()?;
     let format = args.output;
     let is_view = env.console.will_show_view(format);
-    let (answer, mut status, without_quorum) = best_status(&client, is_view).await?;
+    let BestStatus { answer, mut status, without_quorum } = best_status(&client, is_view).await?;
     if !without_quorum.is_empty() {
         env.console.err(format!(
             "{} has no quorum; this is the status of {}.\n",
@@ -75,7 +75,7 @@ fn view(
 ) -> Page {
     let mut notes = [Message::all_received(&status.note_parts, &status.notes), uncovered].concat();
     notes.extend(findings::of_sites(status));
-    notes.extend(idle_rules(status, false));
+    notes.extend(waiting_rules(status));
 
     let mut page = health::status(screen, status, problems, &notes);
     if let Some(details) = details {
@@ -95,7 +95,8 @@ pub(crate) async fn check(
     env: &mut Environment,
 ) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
-    let (_, mut status, _) = best_status(&client, true).await?;
+    let has_idle_rules = true;
+    let BestStatus { mut status, .. } = best_status(&client, has_idle_rules).await?;
     let (found, _) = examine(&client, &mut status, accepted, env.now).await;
     let problems = found.in_released_order();
 
@@ -126,7 +127,7 @@ pub(crate) async fn check(
     {
         env.console.warn(warning);
     }
-    for warning in idle_rules(&status, false).filter(|_| !quiet) {
+    for warning in waiting_rules(&status).filter(|_| !quiet) {
         env.console.warn(warning);
     }
     Ok(if problems.is_empty() { ExitStatus::Success } else { ExitStatus::Failure })
@@ -170,14 +171,23 @@ pub(crate) async fn examine(
         alarms: Message::all_received(&status.alarm_parts, &status.alarms),
         of_hosts: refused
             .chain(limited(findings::of_reports(status, &reports, now)))
-            .chain(idle_rules(status, true))
+            .chain(stopped_rules(status))
             .collect(),
     };
     (problems, limited(reports.iter().filter_map(node_reports::uncovered)))
 }
 
-/// Describes the rules that have no effect because they lack an address or an interface. `are_problems` selects either the stopped NAT
-/// rules, or the other rules, which may just wait for a VPN or a future host.
+/// The idle rules that are a problem: the NAT rules that have stopped.
+fn stopped_rules(status: &ClusterStatus) -> impl Iterator<Item = Message> {
+    idle_rules(status, true)
+}
+
+/// The other idle rules, which may just wait for a VPN or a future host.
+fn waiting_rules(status: &ClusterStatus) -> impl Iterator<Item = Message> {
+    idle_rules(status, false)
+}
+
+/// Describes *idle* rules, which have no effect because they lack an address or an interface.
 fn idle_rules(status: &ClusterStatus, are_problems: bool) -> impl Iterator<Item = Message> {
     let rules = status.idle_rules.iter().filter(move |rule| rule.is_problem == are_problems);
 
@@ -215,12 +225,16 @@ fn limited(lines: impl IntoIterator<Item = impl Into<Message>>) -> Vec<Message> 
     lines
 }
 
-/// Asks the servers until one has a quorum. Returns its status as JSON and parsed, and the names of the members without a quorum that were
-/// asked before it. If no server has a quorum, returns the status of the member that reaches the most voters.
-async fn best_status(
-    client: &Client,
-    has_idle_rules: bool,
-) -> Result<(Value, ClusterStatus, Vec<String>), CommandError> {
+struct BestStatus {
+    /// The status as the member has sent it.
+    answer: Value,
+    status: ClusterStatus,
+    /// The members without a quorum that were asked first. Empty if no member has a quorum.
+    without_quorum: Vec<String>,
+}
+
+/// Asks the servers until one has a quorum. If none has, returns the status of the member that reaches the most voters.
+async fn best_status(client: &Client, has_idle_rules: bool) -> Result<BestStatus, CommandError> {
     let path = StatusFlags { view: has_idle_rules }.append_to(path::STATUS);
 
     let mut without_quorum: Vec<(Value, ClusterStatus)> = Vec::new();
@@ -237,16 +251,18 @@ async fn best_status(
         let status = read(&answer)?;
         if status.quorum {
             let names = without_quorum.iter().map(|(_, status)| status.answering_name()).collect();
-            return Ok((answer, status, names));
+            return Ok(BestStatus { answer, status, without_quorum: names });
         }
         if without_quorum.iter().all(|(_, other)| other.node != status.node) {
             without_quorum.push((answer, status));
         }
         client.switch_server().await;
     }
+    // `max_by_key` returns the last of equal members, so the reversal prefers the one that was asked first.
     let best = without_quorum
         .into_iter()
         .rev()
         .max_by_key(|(_, status)| (!status.is_removed(), status.reachable_voters()));
-    best.map(|(answer, status)| (answer, status, Vec::new())).ok_or_else(|| "no server answered".into())
+    let (answer, status) = best.ok_or("no server answered")?;
+    Ok(BestStatus { answer, status, without_quorum: Vec::new() })
 }

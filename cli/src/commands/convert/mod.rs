@@ -70,23 +70,23 @@ fn members(node: &Node) -> Vec<&Node> {
 
 /// Converts one object. Also returns warnings about the fields without a value.
 fn convert(old: &Node, validate: bool) -> Result<(AnyResource, Vec<FieldWarning>), YamlError> {
-    let at = |path: &str, message: String| YamlError::new(old.line_of(path), message);
+    let error_at = |path: &str, message: String| YamlError::new(old.line_of(path), message);
     let invalid =
-        |errors: &FieldErrors, message| at(errors.0.first().map_or("", |error| &error.path), message);
+        |errors: &FieldErrors, message| error_at(errors.0.first().map_or("", |error| &error.path), message);
     // Read all scalars as text. `normalize` then gives them the types of the new format.
     let value = old.to_text_value();
-    let kind = check_frame(&value).map_err(|(path, why)| at(path, why))?;
+    let kind = check_frame(&value).map_err(|(path, why)| error_at(path, why))?;
     let (kind, new) =
-        objects::convert(kind, &value["metadata"], &value["spec"]).map_err(|why| at("", why))?;
+        objects::convert(kind, &value["metadata"], &value["spec"]).map_err(|why| error_at("", why))?;
     let mut new = Node::from_value(new, old.line);
     normalize(kind, &mut new);
     let mut resource =
         AnyResource::from_value(new.to_value(), Unknown::Refuse).map_err(|error| match &error {
             DecodeError::Invalid { errors, .. } => invalid(errors, error.to_string()),
             DecodeError::UnknownFields { fields, .. } => {
-                at(fields.first().map_or("", String::as_str), error.to_string())
+                error_at(fields.first().map_or("", String::as_str), error.to_string())
             }
-            _ => at("", error.to_string()),
+            _ => error_at("", error.to_string()),
         })?;
     resource.set_defaults();
     if validate {
@@ -94,7 +94,9 @@ fn convert(old: &Node, validate: bool) -> Result<(AnyResource, Vec<FieldWarning>
             .validate_write(None)
             .map_err(|errors| invalid(&errors, format!("{}: {errors}", resource.key())))?;
     }
-    Ok((resource, normalize(kind, &mut old.clone())))
+    // The warnings come from a copy of the old object, so that their paths lead to the lines of the input.
+    let warnings = normalize(kind, &mut old.clone());
+    Ok((resource, warnings))
 }
 
 /// Checks the outermost fields, and returns the kind. The error has the field and the cause.

@@ -35,7 +35,8 @@ impl Reports {
 
     /// The state of an endpoint, and its policies in the order of their evaluation.
     pub(super) fn endpoint(&self, target: &ResourceKey, endpoint: &Value, policies: &Objects) -> String {
-        let enforcement = self.enforcement(target.kind, endpoint, endpoint);
+        let newest = endpoint;
+        let enforcement = self.enforcement(target.kind, endpoint, newest);
         let node = text(endpoint, "/spec/node");
         let state = match &enforcement.result {
             Ok(()) => format!("yes, by node {node} at revision {}", enforcement.revision),
@@ -54,17 +55,15 @@ impl Reports {
             })
         });
         let rows: Vec<_> = rows.collect();
-        lines += &match rows.is_empty() {
-            true => line(
-                "Policies",
-                &[reported
-                    .unlisted_policies
-                    .map_or("none".to_owned(), |count| format!("{count}, too many to list"))],
-            ),
-            false => {
-                block("Policies", &Table::new(&["DIRECTION", "TIER", "POLICY", "TRAFFIC"], rows).render())
-            }
-        };
+        if rows.is_empty() {
+            let summary = reported
+                .unlisted_policies
+                .map_or("none".to_owned(), |count| format!("{count}, too many to list"));
+            lines += &line("Policies", &[summary]);
+        } else {
+            lines +=
+                &block("Policies", &Table::new(&["DIRECTION", "TIER", "POLICY", "TRAFFIC"], rows).render());
+        }
         lines + &line("Profiles", &[reported.profiles.join(", ")])
     }
 
@@ -88,7 +87,8 @@ impl Reports {
         self.reports.iter().filter_map(row).collect()
     }
 
-    /// One row for each endpoint that a policy or profile selects, with its node. `newest` is the policy, or an object that it uses.
+    /// One row for each endpoint that a policy or profile selects, with its node. `newest` is the object whose revision the node must have
+    /// reached: the policy itself, or a set that it uses.
     pub(super) fn endpoints(
         &self,
         kind: Kind,

@@ -79,8 +79,8 @@ async fn describe(reader: &Reader, target: &ResourceKey) -> Result<String, Clien
     let has = |fields: &[&str]| fields.iter().all(|field| kind.has_field(field));
     let mut text = general(kind, &object);
 
-    // Only a staged policy has an enforced kind.
-    if kind.enforced_kind().is_some() {
+    let is_staged_policy = kind.enforced_kind().is_some();
+    if is_staged_policy {
         let reports = Reports::new(&reader.get(&collection_path(Kind::NodeReport, None)).await?);
         return Ok(text + &table("Would deny", &["NODE", "PACKETS"], reports.staged(target)));
     }
@@ -122,7 +122,7 @@ async fn describe(reader: &Reader, target: &ResourceKey) -> Result<String, Clien
             let selected = relations::selected(&endpoints, &profiles, user.kind, user.policy);
             reports.endpoints(user.kind, user.policy, &object, &selected)
         });
-        // This table has no column for the endpoint.
+        // This table has one row per node, so drop the first column, which is the endpoint.
         let mut hosts: Vec<_> = hosts.map(|mut row| row.split_off(1)).collect();
         hosts.sort();
         hosts.dedup_by(|a, b| a[0] == b[0]);

@@ -48,17 +48,22 @@ pub(super) fn selected<'a>(
     object: &Value,
 ) -> Vec<(Kind, &'a Value)> {
     // A namespaced policy, or one with either of these selectors, selects only workloads.
-    let needs_namespace = ["/spec/namespaceSelector", "/spec/serviceAccountSelector"];
-    let needs_namespace =
-        kind.namespaced() || needs_namespace.iter().any(|field| !text(object, field).is_empty());
-    let selects = |(endpoint_kind, endpoint): &&(Kind, Value)| match kind.has_field(POLICY[0]) {
-        true if needs_namespace && !endpoint_kind.namespaced() => false,
-        true => {
-            let same_namespace = text(endpoint, "/metadata/namespace") == text(object, "/metadata/namespace");
-            (!kind.namespaced() || same_namespace)
-                && matches(&text(object, "/spec/selector"), &labels_of(endpoint, profiles))
+    let workload_selectors = ["/spec/namespaceSelector", "/spec/serviceAccountSelector"];
+    let selects_only_workloads =
+        kind.namespaced() || workload_selectors.iter().any(|field| !text(object, field).is_empty());
+    let is_policy = kind.has_field("spec.selector");
+
+    let selects = |(endpoint_kind, endpoint): &&(Kind, Value)| {
+        if !is_policy {
+            return array(endpoint, "/spec/profiles").iter().any(|profile| profile == object::name(object));
         }
-        false => array(endpoint, "/spec/profiles").iter().any(|profile| profile == object::name(object)),
+        let is_workload = endpoint_kind.namespaced();
+        if selects_only_workloads && !is_workload {
+            return false;
+        }
+        let same_namespace = text(endpoint, "/metadata/namespace") == text(object, "/metadata/namespace");
+        (!kind.namespaced() || same_namespace)
+            && matches(&text(object, "/spec/selector"), &labels_of(endpoint, profiles))
     };
     endpoints.iter().filter(selects).map(|(kind, endpoint)| (*kind, endpoint)).collect()
 }
@@ -66,7 +71,8 @@ pub(super) fn selected<'a>(
 /// The packets to which an enforced policy applies at a host endpoint. `name` begins with the namespace, if there is one.
 pub(super) fn traffic(policies: &Objects, name: &str) -> &'static str {
     let is_meant = |(kind, policy): &&(Kind, Value)| {
-        kind.enforced_kind().is_none() && object::key(*kind, policy).full_name() == name
+        let is_staged = kind.enforced_kind().is_some();
+        !is_staged && object::key(*kind, policy).full_name() == name
     };
     let Some((kind, policy)) = policies.iter().find(is_meant) else { return "" };
     let has = |flag: &str| policy["spec"][flag] == true;
@@ -124,7 +130,9 @@ fn labels_of(endpoint: &Value, profiles: &Objects) -> Labels {
     let names = array(endpoint, "/spec/profiles");
     let used = profiles.iter().filter(|(_, profile)| names.iter().any(|name| name == object::name(profile)));
     let mut found = Labels::new();
-    used.for_each(|(_, profile)| found.extend(labels(profile, "/spec/labelsToApply")));
+    for (_, profile) in used {
+        found.extend(labels(profile, "/spec/labelsToApply"));
+    }
     found.extend(labels(endpoint, "/metadata/labels"));
     found
 }

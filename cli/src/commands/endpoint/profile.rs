@@ -56,9 +56,12 @@ async fn answer(
         return Ok((wrapped_text::render("No profile specified."), ExitStatus::Success));
     }
     let mut endpoints = list::list(&client, filter).await?;
-    let (Some(endpoint), true) = (endpoints.pop(), endpoints.is_empty()) else {
+    if endpoints.len() != 1 {
         return Ok(no_single_match(filter, change, endpoints.is_empty()));
-    };
+    }
+    let endpoint = endpoints.remove(0);
+
+    // A profile that does not exist can be removed only if the endpoint still names it.
     if let Some(name) = unknown.iter().find(|name| !endpoint.profiles.contains(name)) {
         return Ok((format!("Profile with name {name} was not found.\n"), ExitStatus::Failure));
     }
@@ -110,10 +113,10 @@ fn is_profile_name(name: &str) -> bool {
 }
 
 /// The message if no endpoint matches, or several. It is different for each verb.
-fn no_single_match(filter: &Filter, change: Change, none: bool) -> Answer {
+fn no_single_match(filter: &Filter, change: Change, is_unknown: bool) -> Answer {
     let id = filter.endpoint.as_deref().unwrap_or_default();
     let not_found = wrapped_text::render("Endpoint could not be found.");
-    let text = match (none, change) {
+    let text = match (is_unknown, change) {
         (true, Change::Append) => {
             let unknown = wrapped_text::render(&format!("Endpoint {id} is unknown to Calico."));
             format!("Failed to append profiles to endpoint.\n\n{unknown}")
@@ -182,11 +185,10 @@ async fn write(
 /// `endpoint ID profile show`.
 pub(super) async fn show(filter: &Filter, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
-    let mut endpoints = list::list(&client, filter).await?;
-    let found = endpoints.pop().filter(|_| endpoints.is_empty());
-    let (text, status) = match found {
-        Some(endpoint) => (profile_table(&endpoint.profiles), ExitStatus::Success),
-        None => {
+    let endpoints = list::list(&client, filter).await?;
+    let (text, status) = match endpoints.as_slice() {
+        [endpoint] => (profile_table(&endpoint.profiles), ExitStatus::Success),
+        _ => {
             let id = filter.endpoint.as_deref().unwrap_or_default();
             let unknown = format!("Endpoint {id} is unknown to Calico.");
             let reason = wrapped_text::render(if endpoints.is_empty() { &unknown } else { SEVERAL_MATCHES });

@@ -71,7 +71,9 @@ fn view(screen: Screen, AddressStatus { verdict, notes, remarks }: &AddressStatu
                     change.revision,
                     since(&change.time, now)
                 ));
-                details.extend((!change.reason.is_empty()).then(|| format!("\"{}\"", change.reason)));
+                if !change.reason.is_empty() {
+                    details.push(format!("\"{}\"", change.reason));
+                }
             }
             None => details.push("on trial".to_owned()),
         }

@@ -20,14 +20,17 @@ pub(crate) async fn run(args: &ClusterAccess, env: &mut Environment) -> Result<E
         PendingCommand::new(env, CommandSpec { cluster_access: Some(spec(args)), ..CommandSpec::default() })?;
     let is_change = command.preview().await?.changed == Some(true);
 
-    if args.change.objects().is_none()
-        && let Some(plan) = command.plan(env, args.change.is_wide()).await
-    {
+    // There is no plan in a pipe, if nothing changes, or if the node cannot calculate one. With `-o`, the objects take its place.
+    let prints_objects = args.change.objects().is_some();
+    let plan = if prints_objects { None } else { command.plan(env, args.change.is_wide()).await };
+    if let Some(plan) = plan {
         plan.show_as_paragraph(env, PlanView::default());
     } else if is_change && !args.change.impact {
         command.warn_of_lost_access(env).await;
     }
-    if is_change && env.interactive && !args.yes && !args.change.is_dry_run() {
+
+    let needs_consent = is_change && env.interactive && !args.yes && !args.change.is_dry_run();
+    if needs_consent {
         (env.discard_typed)();
         env.console.err("Continue? [y/N] ");
         read_consent(env)?;

@@ -147,7 +147,9 @@ fn local_port(flow: &Flow) -> Option<HostPort> {
 /// Names the hosts whose data is missing, those with the same reason together.
 pub(super) fn warn_of_unknown(env: &mut Environment, unknown: &BTreeMap<String, String>) {
     let mut by_reason = BTreeMap::<&str, Vec<&str>>::new();
-    unknown.iter().for_each(|(host, reason)| by_reason.entry(reason).or_default().push(host));
+    for (host, reason) in unknown {
+        by_reason.entry(reason).or_default().push(host);
+    }
     for (reason, hosts) in by_reason {
         env.console.warn(printable(&format!("no data of {}: it {reason}", first_names(hosts, 20))));
     }
@@ -161,23 +163,28 @@ async fn watch(
     request: &TrafficRequest,
     wanted: &Wanted,
 ) -> Result<ExitStatus, CommandError> {
-    let mut counts: Option<Counts> = None;
+    // The counts of the previous round. `None` in the first one.
+    let mut previous: Option<Counts> = None;
     let (mut widths, mut unknown) = (Vec::new(), BTreeMap::new());
     while !env.console.is_closed() {
         let status = stored::query(client, request).await?;
-        let (known, now) = (counts.take(), counts.insert(BTreeMap::new()));
+        let mut current = Counts::new();
         let mut changed = Vec::new();
         for flow in status.traffic.flows {
-            let (id, state) =
-                ((flow.host.clone(), flow.key, flow.decision.clone()), (flow.count, flow.last_seconds_ago));
+            let id = (flow.host.clone(), flow.key, flow.decision.clone());
             // A higher count alone would miss packets, because the count falls when an old minute leaves the window of `--since`.
-            let is_new = |(count, age): &(u64, u32)| flow.count > *count || flow.last_seconds_ago + 1 < *age;
-            let is_changed = known
-                .as_ref()
-                .map_or(changed.len() < args.limit.into(), |known| known.get(&id).is_none_or(is_new));
-            now.insert(id, state);
-            changed.extend(is_changed.then_some(flow));
+            let has_new_packets =
+                |(count, age): &(u64, u32)| flow.count > *count || flow.last_seconds_ago + 1 < *age;
+            let is_changed = match &previous {
+                Some(previous) => previous.get(&id).is_none_or(has_new_packets),
+                None => changed.len() < args.limit.into(),
+            };
+            current.insert(id, (flow.count, flow.last_seconds_ago));
+            if is_changed {
+                changed.push(flow);
+            }
         }
+        previous = Some(current);
 
         let text = || match args.format.output {
             OutputFormat::Json => changed.iter().map(|flow| format!("{}\n", json!(flow))).collect(),
@@ -204,7 +211,8 @@ async fn watch(
 
 /// The next part of the table of a watch. `widths` is empty before the first part, which has the headings.
 fn next_rows(flows: &[Flow], widths: &mut Vec<usize>) -> String {
-    let rows = Vec::from_iter(flows.iter().map(|flow| row(flow, true)));
+    let is_wide = true;
+    let rows = Vec::from_iter(flows.iter().map(|flow| row(flow, is_wide)));
 
     if widths.is_empty() {
         let table = Table::new(&HEADINGS, rows);
@@ -228,10 +236,9 @@ fn report(traffic: &HostTraffic, is_wide: bool, names_flows: bool) -> String {
     };
 
     let mut lines = Vec::new();
-    lines.extend(
-        (traffic.more_flows > 0)
-            .then(|| format!("There are {} more flows; use a filter or --limit.", traffic.more_flows)),
-    );
+    if traffic.more_flows > 0 {
+        lines.push(format!("There are {} more flows; use a filter or --limit.", traffic.more_flows));
+    }
     if traffic.scans.count > 0 {
         let mut ports: Vec<(&String, &u64)> = traffic.scans.ports.iter().collect();
         ports.sort_unstable_by(|one, other| other.1.cmp(one.1));
@@ -257,12 +264,12 @@ fn report(traffic: &HostTraffic, is_wide: bool, names_flows: bool) -> String {
                 .map(|total| format!("  {} by {}", total.packets, total.decision)),
         );
     }
-    lines.extend((traffic.omitted > 0).then(|| {
-        format!(
+    if traffic.omitted > 0 {
+        lines.push(format!(
             "{} connections and samples are missing: there were too many for the memory.",
             traffic.omitted
-        )
-    }));
+        ));
+    }
 
     // Suggest the commands that would admit the flows, each command only once.
     let mut known = BTreeSet::new();
@@ -275,7 +282,9 @@ fn report(traffic: &HostTraffic, is_wide: bool, names_flows: bool) -> String {
         .filter(|commands| !commands.is_empty());
     let remedies: Vec<String> =
         remedies.take(listed_max).flatten().map(|remedy| format!("  {remedy}")).collect();
-    lines.extend((!remedies.is_empty()).then(|| "To admit a flow:".to_owned()));
+    if !remedies.is_empty() {
+        lines.push("To admit a flow:".to_owned());
+    }
     text.extend(lines.iter().chain(&remedies).map(|line| printable(line) + "\n"));
     text
 }

@@ -78,8 +78,8 @@ pub(super) fn read_bytes(
     limit: usize,
 ) -> Result<(String, Vec<u8>), CommandError> {
     let is_stdin = path == Path::new("-");
-    let (name, mut bytes) =
-        (if is_stdin { "standard input".to_owned() } else { path.display().to_string() }, Vec::new());
+    let name = if is_stdin { "standard input".to_owned() } else { path.display().to_string() };
+    let mut bytes = Vec::new();
     let mut read = |file: &mut dyn Read| file.take(limit as u64 + 1).read_to_end(&mut bytes);
     let size =
         if is_stdin { read(&mut env.stdin) } else { File::open(path).and_then(|mut file| read(&mut file)) };
@@ -107,10 +107,10 @@ pub(super) fn read(
         return Err(format!("{name} has no address that is public; nothing was changed").into());
     }
 
-    let own = nets.iter().filter(|net| private.overlaps(net));
-    let own = first_names(own.map(net_text), PRIVATE_NETS_MAX);
-    if !own.is_empty() {
-        env.console.warn(format!("{name} has private or reserved networks, which your own machines may use: {own}; --public-only leaves them out"));
+    let private_nets = nets.iter().filter(|net| private.overlaps(net));
+    let named = first_names(private_nets.map(net_text), PRIVATE_NETS_MAX);
+    if !named.is_empty() {
+        env.console.warn(format!("{name} has private or reserved networks, which your own machines may use: {named}; --public-only leaves them out"));
     }
     Ok(nets.iter().map(net_text).collect())
 }

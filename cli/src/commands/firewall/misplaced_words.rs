@@ -35,10 +35,10 @@ pub(super) async fn warn_of_hosts_as_ports(env: &mut Environment, services: &Ser
     let is_first_port =
         |word: &str| words.iter().find(|first| is_port(first)).is_some_and(|first| first == word);
 
-    // A line that needs a correction anyway gets it with its error.
-    if Correction::with(&words, services, &is_first_port).is_none()
-        || Correction::of(&words, services).is_some()
-    {
+    // Ask the node only if a word after the first port could be the value of a flag. A line that needs a correction anyway gets it with
+    // its error.
+    let has_ambiguous_word = Correction::with(&words, services, &is_first_port).is_some();
+    if !has_ambiguous_word || Correction::of(&words, services).is_some() {
         return;
     }
 
@@ -56,6 +56,7 @@ pub(super) async fn warn_of_hosts_as_ports(env: &mut Environment, services: &Ser
 
 /// The correction for a name that lacks its quotes, as in `allow Nginx Full`.
 fn of_name(env: &Environment, services: &Services, ports: &[String]) -> Option<String> {
+    // Try each run of neighbouring words as one name, the longest first.
     let mut runs = (2..=ports.len()).rev().flat_map(|length| ports.windows(length));
     let (run, name) = runs.find_map(|run| Some((run, services.profile_or_its_ports(&run.join(" "))?)))?;
 

@@ -61,18 +61,18 @@ fn with_consent(spec: &CommandSpec) -> Option<CommandSpec> {
     let mut agreed = spec.clone();
     let nat = agreed.port_forward.as_mut().or(agreed.masquerade.as_mut());
 
-    let consent = match (&mut agreed.allow, nat) {
+    let flag = match (&mut agreed.allow, nat) {
         // The dry run would transfer the list a second time.
         (Some(rule), _) if rule.download.is_some() || has_long_list(rule) => return None,
         (Some(rule), _) if rule.forward && !rule.remove => &mut rule.past_docker,
         (_, Some(nat)) if !nat.remove => &mut nat.past_docker,
         _ => return None,
     };
-    if consent.is_some() {
+    if flag.is_some() {
         return None;
     }
 
-    *consent = Some(true);
+    *flag = Some(true);
     Some(agreed)
 }
 

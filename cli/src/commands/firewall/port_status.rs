@@ -101,9 +101,12 @@ pub(super) async fn print(
 /// protocol, it is shown only for TCP, because an unused UDP port is normal.
 fn is_wanted(remark: &PortRemark, port: PortFilter, is_for_one_host: bool) -> bool {
     match (remark.protocol, port.protocol()) {
+        // The remark is about the port number, in any protocol.
         (None, _) => port.number().is_some(),
         (Some(_), None) if remark.has_program => true,
-        (Some(own), asked) => own == asked.unwrap_or(TCP) && (remark.has_program || is_for_one_host),
+        (Some(protocol), asked) => {
+            protocol == asked.unwrap_or(TCP) && (remark.has_program || is_for_one_host)
+        }
     }
 }
 

@@ -53,6 +53,7 @@ async fn post_to_any_version(
     }
 
     let mut response = client.write(permit, spec).await;
+    // A node that does not know the field `profiles` gets the command again without it.
     let mut warning = None;
     if response.as_ref().is_err_and(released::refuses_profiles) {
         warning = released::shared_ports_warning(spec);

@@ -81,7 +81,8 @@ pub(crate) async fn protect(args: &Protect, env: &mut Environment) -> Result<Exi
     let endpoints = planned.objects.iter().filter(|object| object["kind"] == Kind::HostEndpoint.name());
     let hosts: Vec<String> = endpoints.map(|endpoint| object::text(endpoint, "/spec/node")).collect();
     show_preview(&args.change, args.yes, env, &mut command, &hosts, &planned).await?;
-    (spec.all, spec.hosts) = (false, Some(hosts));
+    spec.all = false;
+    spec.hosts = Some(hosts);
     command.spec.protect = Some(spec);
 
     let kind = if args.observe { WriteKind::Ordinary } else { WriteKind::Protect { narrows_ssh: false } };
@@ -141,6 +142,7 @@ pub(super) async fn show_preview(
         send::warn(env, planned);
     }
 
+    // Show the change: as text beside the objects of `-o`, as a plan, or as text instead of a plan.
     let keep = if env.has_allow_flag { Keep::ByFlag } else { Keep::ByRule };
     let text = |words| String::from_iter(hosts.iter().map(|host| preview::render(host, keep, words)));
     let view = PlanView { hosts: &hosts, ..PlanView::default() };
@@ -166,6 +168,7 @@ pub(super) async fn show_preview(
         }
     }
 
+    // Record the notes about each host, and print the warnings.
     for (names, facts) in notes(&hosts) {
         for fact in facts {
             let line = format!("{} ({names}): {}", fact.kind.title(), fact.text.for_people());
@@ -180,12 +183,15 @@ pub(super) async fn show_preview(
         env.console.warn(&advice);
     }
 
-    if asks && env.interactive {
+    if !asks {
+        return Ok(());
+    }
+    if env.interactive {
         (env.discard_typed)();
         let question = "Continue? [y/N] ";
         if prints_objects { env.console.err(question) } else { env.console.out(question) }
     }
-    if asks { read_consent(env) } else { Ok(()) }
+    read_consent(env)
 }
 
 /// The hosts as `status` will describe them after the change.

@@ -48,6 +48,7 @@ pub(super) async fn run(
         return Err(too_old());
     }
 
+    // Gather the facts that a current node would gather for the planner.
     let trial = spec.trial.as_deref().and_then(parse_duration);
     let mut facts = Facts { is_trial: trial.is_some(), ..Facts::at(now) };
     for need in request.needs() {
@@ -62,7 +63,7 @@ pub(super) async fn run(
         }
     }
 
-    let read = || {
+    let make_plan = || {
         RemoteSource::calculate(client, |source| {
             let plan = request.plan(source, &facts)?;
             if !is_dry_run {
@@ -72,7 +73,7 @@ pub(super) async fn run(
         })
     };
 
-    let mut plan = read().await?;
+    let mut plan = make_plan().await?;
     if let Some(duration) = trial
         && plan.is_change()
         && !is_dry_run
@@ -102,7 +103,7 @@ pub(super) async fn run(
             Ok(revision) => return Ok(CommandStatus { revision, ..status }),
             Err(error) => error,
         };
-        match read().await {
+        match make_plan().await {
             Ok(next) if next.steps() != plan.steps() && attempts < ATTEMPTS_MAX => plan = next,
             _ => return Err(error.into()),
         }

@@ -64,21 +64,17 @@ impl RemoteSource {
 
     async fn read_trial(&mut self, client: &Client) -> Result<(), CommandError> {
         for trial in Read::List(Kind::Trial, String::new()).run(client).await? {
-            if let AnyResource::Trial(trial) = trial
-                && trial.status.phase == Some(TrialPhase::Open)
-            {
-                for mut object in trial
-                    .spec
-                    .put
-                    .into_iter()
-                    .filter_map(|object| AnyResource::from_value(object.into(), Unknown::Keep).ok())
-                {
-                    object.set_defaults();
-                    self.on_trial.insert(object.key(), Some(object));
-                }
-                self.on_trial.extend(
-                    trial.spec.delete.iter().filter_map(ResourceKey::of_deletion).map(|key| (key, None)),
-                );
+            let AnyResource::Trial(trial) = trial else { continue };
+            if trial.status.phase != Some(TrialPhase::Open) {
+                continue;
+            }
+            for written in trial.spec.put {
+                let Ok(mut object) = AnyResource::from_value(written.into(), Unknown::Keep) else { continue };
+                object.set_defaults();
+                self.on_trial.insert(object.key(), Some(object));
+            }
+            for deleted in trial.spec.delete.iter().filter_map(ResourceKey::of_deletion) {
+                self.on_trial.insert(deleted, None);
             }
         }
         Ok(())

@@ -79,7 +79,7 @@ pub(super) fn deny_without_file(args: &Deny, resolved: Resolved) -> RuleSpec {
     let Deny { rule: flags, except, reject, no_reject, sever: _, change: _ } = args;
     RuleSpec {
         except: if_given(except),
-        reject: (*reject || *no_reject).then_some(*reject),
+        reject: if *reject || *no_reject { Some(*reject) } else { None },
         ..rule(flags, resolved)
     }
 }
@@ -137,20 +137,29 @@ fn read_file(flags: &ListFlags, env: &mut Environment) -> Result<Option<Vec<Stri
 /// Resolves the port arguments, which can be names of services. Warns where the ports differ from what a name may promise.
 async fn resolve(action: Action, args: &RuleFlags, env: &mut Environment) -> Result<Resolved, CommandError> {
     let services = Services::of_this_machine();
-    if !args.remove {
-        let resolved = match services.resolve(&args.ports) {
-            Ok(resolved) => resolved,
-            Err(why) => return Err(misplaced_words::explain(env, &services, &args.ports, why).await.into()),
-        };
-        resolved.notes.iter().for_each(|note| env.console.warn(note));
-        if !args.local {
-            misplaced_words::warn_of_hosts_as_ports(env, &services).await;
-        }
-        return Ok(resolved);
+    if args.remove {
+        return resolve_removal(action, args, &services, env).await;
     }
 
-    // A removal also looks up which ports a profile had when its rule was stored. `--local` skips that: local rules are not in the store,
-    // and must work without it.
+    let resolved = match services.resolve(&args.ports) {
+        Ok(resolved) => resolved,
+        Err(why) => return Err(misplaced_words::explain(env, &services, &args.ports, why).await.into()),
+    };
+    resolved.notes.iter().for_each(|note| env.console.warn(note));
+    if !args.local {
+        misplaced_words::warn_of_hosts_as_ports(env, &services).await;
+    }
+    Ok(resolved)
+}
+
+/// Resolves the ports of `--remove`. It also looks up which ports a *profile*, such as ufw's `Nginx Full`, had when its rule was stored.
+/// `--local` skips that: local rules are not in the store, and must work without it.
+async fn resolve_removal(
+    action: Action,
+    args: &RuleFlags,
+    services: &Services,
+    env: &mut Environment,
+) -> Result<Resolved, CommandError> {
     let names = services.other_names(&args.ports);
     let mut stored = Vec::new();
     if !names.is_empty() && !args.local {
@@ -171,7 +180,7 @@ async fn resolve(action: Action, args: &RuleFlags, env: &mut Environment) -> Res
     };
     match services.resolve_with(&args.ports, ports_of) {
         Ok(Resolved { ports, profiles, .. }) => Ok(Resolved { ports, profiles, ..Resolved::default() }),
-        Err(why) => Err(misplaced_words::explain(env, &services, &args.ports, why).await.into()),
+        Err(why) => Err(misplaced_words::explain(env, services, &args.ports, why).await.into()),
     }
 }
 

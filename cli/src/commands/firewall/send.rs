@@ -34,9 +34,9 @@ pub(crate) struct PendingCommand {
     pub(crate) spec: CommandSpec,
     /// The result of the dry run, once it was made.
     preview: Option<CommandStatus>,
-    /// Whether the caller has the result of [`Command::plan`], which `--impact` must not repeat.
+    /// Whether the caller has the result of `plan`, which `--impact` must not repeat.
     has_plan: bool,
-    /// The result of [`Command::examine`].
+    /// The result of `examine`.
     examined: Option<Examined>,
 }
 
@@ -72,14 +72,15 @@ impl PendingCommand {
         now: Option<bool>,
     ) -> Result<ExitStatus, CommandError> {
         self.spec.show_objects = flags.objects().is_some();
-        let checked = match self.pass(env, kind, choice(flags, now == Some(true))).await? {
+        let (has_now_flag, is_now) = (now.is_some(), now == Some(true));
+        let checked = match self.pass(env, kind, choice(flags, is_now)).await? {
             Passage::Direct(checked) => checked,
             Passage::Trial(TrialCause::Requested) => {
                 return self.try_out(env, &flags.trial, |env, status| print(env, flags, status)).await;
             }
             Passage::Trial(TrialCause::Risk) => {
                 let examined = self.examine(env).await?;
-                let trial = automatic::announce(env, examined.risk(), now.is_some());
+                let trial = automatic::announce(env, examined.risk(), has_now_flag);
                 return self.try_out(env, &trial, |env, status| print(env, flags, status)).await;
             }
             Passage::Trial(TrialCause::Usual) => return self.try_protection(env, flags).await,
@@ -145,7 +146,8 @@ impl PendingCommand {
         Ok(())
     }
 
-    /// The plan for a terminal, unless nothing changes. An error of the dry run is left to the write.
+    /// The plan for a terminal. `None` in a pipe, if nothing changes, or if the node sends no plan. An error of the dry run is left to the
+    /// write.
     pub(crate) async fn plan(&mut self, env: &mut Environment, is_wide: bool) -> Option<Planned> {
         if !env.console.will_show_view(OutputFormat::Table) {
             return None;

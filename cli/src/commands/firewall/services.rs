@@ -40,8 +40,13 @@ pub(crate) fn run(args: &ListServices, env: &mut Environment) -> Result<ExitStat
     }
 
     if is_list {
-        services.unread().iter().for_each(|unread| env.console.warn(unread));
-        rows.iter_mut().for_each(|row| row.notes.retain(|note| !services.unread().contains(note)));
+        // The list warns once of the files that could not be read, instead of in each row.
+        for unread in services.unread() {
+            env.console.warn(unread);
+        }
+        for row in &mut rows {
+            row.notes.retain(|note| !services.unread().contains(note));
+        }
     }
 
     let format = args.format.output;

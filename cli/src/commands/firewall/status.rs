@@ -70,12 +70,14 @@ async fn show(args: &Status, env: &mut Environment) -> Result<ExitStatus, Comman
     let has_view = is_view && status.hosts.iter().all(|host| host.access.is_some());
     let mut denied = DeniedPackets::new();
     let mut members = Vec::new();
-    match one_host {
-        _ if !has_view => {}
-        Some(host) => {
-            denied = timeout(env.context_timeout, denied_packets(&client, host)).await.unwrap_or_default()
+    // The view of one host also shows its denied packets, and that of several hosts needs the members.
+    if has_view {
+        match one_host {
+            Some(host) => {
+                denied = timeout(env.context_timeout, denied_packets(&client, host)).await.unwrap_or_default()
+            }
+            None => members = fleet::members(&client).await,
         }
-        None => members = fleet::members(&client).await,
     }
 
     let now = env.now.into();
@@ -94,7 +96,9 @@ async fn show(args: &Status, env: &mut Environment) -> Result<ExitStatus, Comman
         .without_view_if(!has_view);
     env.console.print(printout);
 
-    if let Some(host) = one_host.filter(|_| !format.is_data()) {
+    if let Some(host) = one_host
+        && !format.is_data()
+    {
         warn_of_ipv6_settings(env, host);
     }
     Ok(ExitStatus::Success)

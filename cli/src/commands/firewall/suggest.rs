@@ -44,7 +44,8 @@ const TRIAL: Duration = Duration::from_secs(300);
 const COMMENT_HOSTS_MAX: usize = 10;
 
 pub(crate) async fn run(args: &Suggest, env: &mut Environment) -> Result<ExitStatus, CommandError> {
-    let (mut to, client) = (Peers::parse("--to", &args.to)?, env.client()?);
+    let mut to = Peers::parse("--to", &args.to)?;
+    let client = env.client()?;
     if args.trial.confirm.is_some() && !args.enforce {
         return Err("--confirm needs --enforce".into());
     }
@@ -64,7 +65,8 @@ pub(crate) async fn run(args: &Suggest, env: &mut Environment) -> Result<ExitSta
     };
     let suggestion = stored::query(&client, &request).await?;
     warn_of_unknown(env, &suggestion.unknown);
-    if suggestion.hosts.is_empty() || (args.enforce && !suggestion.unknown.is_empty()) {
+    let lacks_data = suggestion.hosts.is_empty() || (args.enforce && !suggestion.unknown.is_empty());
+    if lacks_data {
         return Err(
             "there is no suggestion without the data of these hosts; repeat the command when they answer"
                 .into(),
@@ -116,7 +118,7 @@ fn incoming_ports(suggestion: &Suggestion) -> BTreeSet<HostPort> {
     ports
 }
 
-/// Shows the rules as they will be stored, and tries them.
+/// Shows the rules as they will be stored, and tries them. `rest` is a policy with the rules that do not become `allow` commands.
 async fn enforce(
     args: &Suggest,
     env: &mut Environment,
@@ -150,12 +152,13 @@ async fn enforce(
 /// One policy with all suggested rules. Its name is derived from `hosts`, the value of `--to`.
 fn policy(hosts: &str, selector: &str, suggestion: &Suggestion) -> GlobalNetworkPolicy {
     let rules = |rules: &[SuggestedRule]| rules.iter().map(|suggested| suggested.rule.clone()).collect();
+    let mut types = vec![PolicyType::Ingress];
+    if suggestion.egress.is_some() {
+        types.push(PolicyType::Egress);
+    }
     let spec = PolicySpec {
         selector: selector.to_owned(),
-        types: [PolicyType::Ingress]
-            .into_iter()
-            .chain(suggestion.egress.as_ref().map(|_| PolicyType::Egress))
-            .collect(),
+        types,
         ingress: rules(&suggestion.ingress),
         egress: rules(suggestion.egress.as_deref().unwrap_or_default()),
         ..PolicySpec::default()
@@ -258,7 +261,9 @@ fn as_manifest(policy: &GlobalNetworkPolicy, suggestion: &Suggestion) -> String 
         ("ingress", &policy.spec.ingress, &suggestion.ingress[..]),
         ("egress", &policy.spec.egress, suggestion.egress.as_deref().unwrap_or_default()),
     ] {
-        text.extend((!rules.is_empty()).then(|| format!("  {direction}:\n")));
+        if !rules.is_empty() {
+            text += &format!("  {direction}:\n");
+        }
         for suggested in all.iter().filter(|suggested| rules.contains(&suggested.rule)) {
             text += &format!("  {}", comment(suggested));
             text.extend(yaml::write(&json!([suggested.rule])).lines().map(|line| format!("  {line}\n")));

@@ -116,14 +116,12 @@ pub(crate) async fn run(args: &Get, env: &mut Environment) -> Result<ExitStatus,
 /// The AS number of nodes without their own, as calicoctl finds it.
 async fn default_as_number(client: &Client) -> String {
     let target = ResourceKey::global(Kind::BGPConfiguration, "default");
-    match client.get(&object_path(&target)).await {
-        Ok(configuration) => {
-            Some(object::text(&configuration, "/spec/asNumber")).filter(|text| !text.is_empty())
-        }
-        Err(error) if error.is_not_found(&target) => None,
-        Err(_) => Some("unknown".to_string()),
-    }
-    .unwrap_or_else(|| DEFAULT_AS_NUMBER.to_string())
+    let number = match client.get(&object_path(&target)).await {
+        Ok(configuration) => object::text(&configuration, "/spec/asNumber"),
+        Err(error) if error.is_not_found(&target) => String::new(),
+        Err(_) => "unknown".to_string(),
+    };
+    if number.is_empty() { DEFAULT_AS_NUMBER.to_string() } else { number }
 }
 
 impl Query {
@@ -260,13 +258,15 @@ pub(super) fn sort(list: &mut Value, kind: Kind, by: Option<&str>) {
 /// Sorts numbers before text, and missing values last. The order must be total, otherwise `sort_by` can panic.
 fn compare(a: Option<&Value>, b: Option<&Value>) -> Ordering {
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_string);
+    // `Greater` if only `b` has a value, so that the one with the value comes first.
+    let present_first = |a_is_present: bool, b_is_present: bool| b_is_present.cmp(&a_is_present);
     match (a.filter(|value| !value.is_null()), b.filter(|value| !value.is_null())) {
         (Some(a), Some(b)) => match (a.as_f64(), b.as_f64()) {
             (Some(a), Some(b)) => a.total_cmp(&b),
             (None, None) => text(a).cmp(&text(b)),
-            (a, b) => b.is_some().cmp(&a.is_some()),
+            (a, b) => present_first(a.is_some(), b.is_some()),
         },
-        (a, b) => b.is_some().cmp(&a.is_some()),
+        (a, b) => present_first(a.is_some(), b.is_some()),
     }
 }
 

@@ -162,10 +162,12 @@ impl Printer {
     }
 
     fn print(&mut self, env: &mut Environment, mut changes: Vec<(ChangeKind, Value)>) {
-        if !self.managed_fields {
-            changes.iter_mut().for_each(|(_, object)| object::remove_managed_fields(object));
+        for (_, object) in &mut changes {
+            if !self.managed_fields {
+                object::remove_managed_fields(object);
+            }
+            get::add_default_order(self.kind, object);
         }
-        changes.iter_mut().for_each(|(_, object)| get::add_default_order(self.kind, object));
         let text = if self.started { self.changes(&changes) } else { self.first(changes) };
         self.started = true;
         if !text.is_empty() {

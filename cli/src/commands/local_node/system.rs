@@ -65,17 +65,17 @@ fn report(kernel: &Kernel) -> (String, bool) {
     let is_new = kernel.is_at_least(KERNEL_MIN);
     let mut text = format!("Checking kernel version...\n{}", line(&kernel.release, is_new));
     text += "Checking kernel modules...\n";
-    let missing = MODULES.into_iter().filter(|(module, option)| {
+    let mut has_all_modules = true;
+    for (module, option) in MODULES {
         let found = kernel.has(module, option);
         if !found {
             text +=
                 &format!("WARNING: Unable to detect the {module} module as Loaded/Builtin module or lsmod\n");
+            has_all_modules = false;
         }
         text += &line(module, found);
-        !found
-    });
-    let complete = missing.count() == 0 && is_new;
-    (text, complete)
+    }
+    (text, has_all_modules && is_new)
 }
 
 /// Reports the attempts to really use each module, and whether all succeeded. A module that is listed may still not load, for example after

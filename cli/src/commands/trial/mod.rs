@@ -63,7 +63,9 @@ pub(crate) async fn run(command: Trial, env: &mut Environment) -> Result<ExitSta
                 let stops_flows = stopped_flows::warn(env, flows.as_ref());
                 let has_drops = stopped_flows::print_observed(env, &client, &trial).await;
 
-                if let Some(examined) = examined.filter(|examined| !args.force && examined.endangers_person())
+                if let Some(examined) = examined
+                    && !args.force
+                    && examined.endangers_person()
                 {
                     ask_to_keep(env, &format!("it {}", danger(examined.risk())))?;
                 } else if args.ask && (stops_flows || has_drops) {
@@ -82,7 +84,8 @@ pub(crate) async fn run(command: Trial, env: &mut Environment) -> Result<ExitSta
             let trial = RunningTrial::new(&client, &trial);
             match trial.abort().await? {
                 Ended::NotConfirmed { revision } => {
-                    note_end(env, &revision, true);
+                    let is_change = true;
+                    note_end(env, &revision, is_change);
                     env.console.say_either(
                         &format!("Trial {} has ended. Revision {revision} is in force.\n", trial.name()),
                         format!("Reverted trial {}. The earlier rules are in force.\n", trial.name()),
@@ -180,7 +183,8 @@ async fn status(args: &TrialShow, env: &mut Environment) -> Result<ExitStatus, C
     let objects = spec.put.len() + spec.delete.len();
     let mut fields = json!({"name": name, "phase": phase.to_string(), "objects": objects, "duration": spec.duration,
         "startedBy": started_by, "startedAt": started_at, "endedBy": ended_by, "endedAt": ended_at, "reason": reason});
-    let (started, mut flows) = (format!("started by {started_by} at {started_at}"), None);
+    let started = format!("started by {started_by} at {started_at}");
+    let mut flows = None;
     let now = Time::from(env.now);
     let mut for_people = Message::from(format!("Trial {name} of {started_by} "));
 
@@ -244,7 +248,8 @@ async fn status(args: &TrialShow, env: &mut Environment) -> Result<ExitStatus, C
 fn note_end(env: &Environment, revision: &str, is_change: bool) {
     let outcome = env.console.outcome();
     let mut record = outcome.record();
-    (record.changed, record.trial) = (is_change, None);
+    record.changed = is_change;
+    record.trial = None;
     record.note_revision(revision.parse().unwrap_or(0));
 }
 

@@ -85,22 +85,25 @@ pub(super) async fn connections(client: &Client, trial: &str) -> Option<String> 
     let path = collection_path(Kind::NodeReport, None);
     let reports = tokio::time::timeout(BEGIN_TIMEOUT, client.get(&path)).await.ok()?.ok()?;
     let counts = NodeReport::read_list(&reports).into_iter().filter_map(|report| {
-        let found = report.trial.filter(|found| found.name == trial && found.connections > Some(0))?;
-        Some(format!("{} on {}", found.connections?, report.node))
+        let found = report.trial.filter(|found| found.name == trial)?;
+        let count = found.connections.filter(|count| *count > 0)?;
+        Some(format!("{count} on {}", report.node))
     });
     Some(counts.collect::<Vec<_>>().join(", ")).filter(|counts| !counts.is_empty())
 }
 
 /// Classifies each member by what its report says about the trial.
 fn of<'a>(members: impl Iterator<Item = &'a str>, reports: &[NodeReport], trial: &State) -> Nodes {
-    let (created, trial) = (trial.revision.parse().unwrap_or(u64::MAX), trial.name.as_str());
+    let start_revision = trial.revision.parse().unwrap_or(u64::MAX);
+    let trial_name = trial.name.as_str();
     let mut nodes = Nodes::default();
     for name in members {
         nodes.total += 1;
         // The last report of a node without a connection may be old.
         let report =
             reports.iter().find(|report| report.node == name).filter(|report| report.disconnected.is_none());
-        let of_trial = report.and_then(|report| report.trial.as_ref()).filter(|found| found.name == trial);
+        let of_trial =
+            report.and_then(|report| report.trial.as_ref()).filter(|found| found.name == trial_name);
         let reason = of_trial.map_or("", |found| &found.reason);
         match (of_trial.map(|found| &found.state), report.map(|report| &report.state)) {
             (Some(Known(TrialState::Refused)), _) => {
@@ -119,7 +122,7 @@ fn of<'a>(members: impl Iterator<Item = &'a str>, reports: &[NodeReport], trial:
             (Some(Known(TrialState::Returned)), _) => {
                 nodes.refused.push(format!("its time is over on {name}").into())
             }
-            _ if report.is_some_and(|report| report.revision >= created) => {
+            _ if report.is_some_and(|report| report.revision >= start_revision) => {
                 nodes.skipped.push(name.to_string());
             }
             _ => {
@@ -174,10 +177,10 @@ impl Nodes {
             text += format!("; and {} more cannot enforce it", self.refused.len() - NODES_PER_STATE_MAX);
         }
 
-        let is_disabled =
+        let disabled_state =
             Message::default().either("cannot enforce any policy (Disabled)", "runs with --no-enforce");
         for (nodes, state) in [
-            (&self.disabled, is_disabled),
+            (&self.disabled, disabled_state),
             (&self.skipped, "did not begin it".into()),
             (&self.silent, "did not answer".into()),
         ] {

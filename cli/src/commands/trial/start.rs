@@ -153,7 +153,8 @@ pub(crate) async fn follow(
     };
     if nodes.in_force == 0 {
         trial.abort().await?;
-        note_end(env, "", false);
+        let (no_revision, is_change) = ("", false);
+        note_end(env, no_revision, is_change);
         return Err(CommandError::from(nodes.summary())
             .context("the change is ")
             .then("; the trial was ended, and nothing was changed"));
@@ -235,7 +236,8 @@ pub(crate) fn checked_client(env: &mut Environment, flags: &TrialFlags) -> Resul
 
 /// Fails if nobody could confirm the trial, or if a confirmation would not prove that a new login works.
 fn check_decision(env: &Environment, client: &Client, flags: &TrialFlags) -> Result<(), CommandError> {
-    if flags.detach || (flags.keep_if_quiet && (flags.probe.is_empty() || !client.is_ssh_session())) {
+    let probes_over_ssh = !flags.probe.is_empty() && client.is_ssh_session();
+    if flags.detach || (flags.keep_if_quiet && !probes_over_ssh) {
         return Ok(());
     }
     if flags.probe.is_empty() && !env.interactive {
@@ -243,16 +245,21 @@ fn check_decision(env: &Environment, client: &Client, flags: &TrialFlags) -> Res
                     was changed"
             .into());
     }
-    match client.session() {
-        _ if !client.is_local() => Ok(()),
-        None if !client.is_ssh_session() => Err(with_hint_about_now(outside_of_ssh())),
-        _ if client.is_ssh_session() && !flags.probe.is_empty() => {
-            Err("--probe cannot confirm a change over this SSH session, which is older than the change: run the command on \
-                 another machine with --kubeconfig, or use --detach; nothing was changed"
-                .into())
-        }
-        _ => Ok(()),
+
+    // On the host of the node itself, it matters how the operator has logged in.
+    if !client.is_local() {
+        return Ok(());
     }
+    let has_unknown_login = client.session().is_none() && !client.is_ssh_session();
+    if has_unknown_login {
+        return Err(with_hint_about_now(outside_of_ssh()));
+    }
+    if probes_over_ssh {
+        return Err("--probe cannot confirm a change over this SSH session, which is older than the change: run the command on \
+            another machine with --kubeconfig, or use --detach; nothing was changed"
+            .into());
+    }
+    Ok(())
 }
 
 fn outside_of_ssh() -> Message {

@@ -81,6 +81,7 @@ impl<'a> Watch<'a> {
                 return lines;
             }
         }
+        // An older node cannot report stopped connections, so there is never any news.
         std::future::pending().await
     }
 
@@ -104,13 +105,15 @@ impl<'a> Watch<'a> {
     }
 
     pub(super) async fn ask(&self, limit: Duration) -> Observation {
-        self.query(&ImpactRequest::observed_flows(self.trial, false), limit).await
+        let is_for_decision = false;
+        self.query(&ImpactRequest::observed_flows(self.trial, is_for_decision), limit).await
     }
 
     /// The query on which a decision rests. It includes open connections and needs a quorum. It reports a host as unknown only if the
     /// change concerns that host.
     pub(super) async fn ask_for_decision(&self, limit: Duration) -> Observation {
-        self.query(&ImpactRequest::observed_flows(self.trial, true), limit).await
+        let is_for_decision = true;
+        self.query(&ImpactRequest::observed_flows(self.trial, is_for_decision), limit).await
     }
 
     async fn query(
@@ -142,7 +145,8 @@ impl<'a> Watch<'a> {
         }
 
         let mut unknown = stopped.unknown.clone();
-        unknown.retain(|host, _| self.printed_hosts.insert(host.clone()));
+        unknown.retain(|host, _| !self.printed_hosts.contains(host));
+        self.printed_hosts.extend(unknown.keys().cloned());
         if !unknown.is_empty() {
             lines.push(stopped_working::not_checked(stopped_working::unknown_hosts(&unknown)));
         }

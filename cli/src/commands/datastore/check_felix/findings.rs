@@ -105,7 +105,8 @@ fn with_options(object: &Value) -> Option<Finding> {
 }
 
 fn differences_in_felix(rule: &Rule) -> Vec<&'static str> {
-    // Felix knows all of these fields but `interfaces`. A new match that it lacks needs a finding.
+    // Felix knows all of these fields but `interfaces` and `domains`. The patterns have no `..`, so that a new field stops the build
+    // until someone has decided whether it needs a finding.
     let Rule {
         action: _,
         ip_version: _,
@@ -228,10 +229,10 @@ fn profiles(objects: &Objects) -> Vec<Finding> {
             .iter()
             .filter_map(|used| objects.profiles.iter().find(|profile| object::name(profile) == *used))
             .collect();
-        let rules = ["/spec/ingress", "/spec/egress"]
+        let mut rules = ["/spec/ingress", "/spec/egress"]
             .into_iter()
-            .flat_map(|rules| profiles.iter().flat_map(move |profile| array(profile, rules)));
-        if rules.into_iter().any(|rule| rule["action"] == "Pass") {
+            .flat_map(|pointer| profiles.iter().flat_map(move |profile| array(profile, pointer)));
+        if rules.any(|rule| rule["action"] == "Pass") {
             let why =
                 "Felix does not see its profiles. They have Pass rules, for which there is no replacement";
             findings.push(Finding { object: name(endpoint), why: why.to_owned(), replacements: Vec::new() });

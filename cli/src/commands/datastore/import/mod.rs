@@ -137,6 +137,7 @@ fn replaced(changes: &[Change], written: &[Written]) -> String {
 
 /// What has an effect now, what has none, and which hosts are missing.
 fn summary(changes: &[Change], hosts: &BTreeSet<String>) -> String {
+    // The number of objects per kind, grouped by the reason why the kind has no effect. `None` holds the enforced kinds.
     let mut counts: BTreeMap<Option<&str>, BTreeMap<&str, usize>> = BTreeMap::new();
     for change in changes {
         let info = change.target.kind.info();

@@ -76,6 +76,7 @@ async fn import(
     firewall: &Firewall,
     network: &HostNetwork,
 ) -> Result<(ExitStatus, Vec<ConvertedNat>), CommandError> {
+    // Collect what the translation must know about the hosts.
     let nodes = stored::list(client, Kind::Node).await?;
     let to = match &args.to {
         Some(to) => to.clone(),
@@ -86,14 +87,14 @@ async fn import(
     let before = exposure::ask(client, ExposureRequest::of_hosts(&hosts)).await?.hosts;
     let services = before.iter().flat_map(|host| &host.exposure.services);
     let udp_ports = services.filter(|service| service.protocol == UDP).map(|service| service.port).collect();
-    let plain = ProtectSpec {
+    let plain_protect = ProtectSpec {
         hosts: Some(hosts.clone()),
         ssh_ports: args.ssh_port.clone(),
         ..ProtectSpec::default()
     };
-    let ssh_ports = match planned_ssh_ports(env, &plain).await {
+    let ssh_ports = match planned_ssh_ports(env, &plain_protect).await {
         // Root on a restricted host may not plan a change, but may print commands.
-        Err(_) if args.commands => found_ssh_ports(client, &plain).await?,
+        Err(_) if args.commands => found_ssh_ports(client, &plain_protect).await?,
         ports => ports?,
     };
 
@@ -108,6 +109,7 @@ async fn import(
         skipped: args.skip.iter().cloned().collect(),
         closed_ports: Vec::new(),
     };
+    // Translate the rules. With `--commands`, only print the result.
     let (mut import, removals) = translate_with_choices(args, env, firewall, host)?;
 
     if args.to.is_some() {
@@ -119,15 +121,16 @@ async fn import(
         env.console.out(&text::rules_file(&import, &hosts)?);
         return Ok((ExitStatus::Success, import.nat));
     }
+    // Build one `protect` with all rules, and make its dry run.
     let preview = text::preview(&import, &hosts);
     // An older node refuses removals in an import. It names the rules that stay in a warning instead.
     if !client.has_older_node() {
         import.batch.allow.extend(removals);
     }
 
-    let mut spec = ProtectSpec { hosts: plain.hosts, with: Some(import.batch), ..import.protect };
+    let mut spec = ProtectSpec { hosts: plain_protect.hosts, with: Some(import.batch), ..import.protect };
     if spec.ssh_ports.is_empty() {
-        spec.ssh_ports = plain.ssh_ports;
+        spec.ssh_ports = plain_protect.ssh_ports;
     }
     let narrows_ssh = spec.ssh_from.is_some() || spec.ssh_ports != args.ssh_port;
     let mut command =
@@ -145,6 +148,7 @@ async fn import(
         ).into());
     }
 
+    // Show the change, ask for consent, and make or try it.
     say(args, env, &preview);
     command.examine(env).await?;
     protect::show_preview(&args.change, args.yes, env, &mut command, &hosts, &planned).await?;
@@ -329,11 +333,9 @@ async fn next_steps(
     };
     let is_imported = endpoint.is_some_and(|endpoint| endpoint.meta().annotations.contains_key(IMPORTED))
         || (args.steps && args.yes);
-    if is_live
-        && is_imported
-        && matches!(state, Some(Protection::Protected | Protection::Partial))
-        && status.trial.is_none()
-    {
+    let is_protected = matches!(state, Some(Protection::Protected | Protection::Partial));
+    let can_switch_off = is_live && is_imported && is_protected && status.trial.is_none();
+    if can_switch_off {
         switch.add_steps(firewall, &ThisHost, network, &scope.unwrap_or_default())?;
     } else if args.steps {
         return Err("the steps would open this host, because it has no confirmed import, or a trial is open. If you have protected it with \

@@ -39,6 +39,7 @@ pub(crate) async fn sync(args: &SyncFile, env: &mut Environment) -> Result<ExitS
     let planned = command.preview().await.map_err(|error| with_file(&name, error))?.clone();
 
     let is_change = planned.changed == Some(true);
+    // Show how the file differs from the cluster.
     if args.change.objects().is_some() {
         env.console.err(text(&planned.difference));
     } else {
@@ -53,7 +54,8 @@ pub(crate) async fn sync(args: &SyncFile, env: &mut Environment) -> Result<ExitS
     send::warn(env, &planned);
     command.examine(env).await?;
 
-    if args.check || args.change.is_dry_run() || !is_change {
+    let writes_nothing = args.check || args.change.is_dry_run() || !is_change;
+    if writes_nothing {
         command.client.outcome().of_command(&planned);
         if !args.check {
             command.report(env, &args.change, &planned).await?;

@@ -59,15 +59,16 @@ pub(super) fn read(env: &mut Environment, path: &Path) -> Result<(String, Vec<Sy
     let mut addresses = 0;
     for Line { number, words, hint } in words::split(&text) {
         let place = format!("{name}, line {number}");
-        let too_much = if lines.len() + errors.len() == COMMANDS_MAX {
+        let exceeded_limit = if lines.len() + errors.len() == COMMANDS_MAX {
             Some(too_many_entries())
         } else if words.as_ref().is_ok_and(|words| words.len() > COMMANDS_MAX) {
             Some(format!("the command has more than {COMMANDS_MAX} words; put addresses into lists"))
+        } else if addresses > ADDRESSES_MAX {
+            Some(format!("the lists of the file have more than {ADDRESSES_MAX} networks"))
         } else {
-            (addresses > ADDRESSES_MAX)
-                .then(|| format!("the lists of the file have more than {ADDRESSES_MAX} networks"))
+            None
         };
-        if let Some(why) = too_much {
+        if let Some(why) = exceeded_limit {
             errors.insert(0, Message::from(format!("{place}: {why}\n")));
             break;
         }
@@ -86,8 +87,9 @@ pub(super) fn read(env: &mut Environment, path: &Path) -> Result<(String, Vec<Sy
     }
 
     if !errors.is_empty() {
-        let more = errors.drain(ERRORS_MAX.min(errors.len())..).count();
-        let more = if more == 0 { String::new() } else { format!("{more} more lines have errors; ") };
+        let omitted = errors.len().saturating_sub(ERRORS_MAX);
+        errors.truncate(ERRORS_MAX);
+        let more = if omitted == 0 { String::new() } else { format!("{omitted} more lines have errors; ") };
         return Err(Message::join(errors, "").then(more).then("nothing was changed").into());
     }
     if lines.is_empty() {

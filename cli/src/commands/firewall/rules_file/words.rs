@@ -37,7 +37,8 @@ pub(super) fn split(text: &str) -> impl Iterator<Item = Line> {
         let why = "the file ends after a backslash, so it may have been cut off".to_owned();
         Some(Line { number, words: Err(why), hint: None })
     });
-    commands.filter(|line| !line.words.as_ref().is_ok_and(Vec::is_empty))
+    let is_blank = |line: &Line| line.words.as_ref().is_ok_and(Vec::is_empty);
+    commands.filter(move |line| !is_blank(line))
 }
 
 /// Follows the quotes of one command over its lines, to find out where a comment begins.
