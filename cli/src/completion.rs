@@ -95,10 +95,10 @@ fn hide_options(command: Command) -> Command {
 /// Attaches a completer to each argument that takes a kind, an object name or a `Topic`.
 fn with_completers(ctl: Command) -> Command {
     let ctl = hide_options(ctl);
-    let words = |word: &OsStr| words(&previous_words(), &word.to_string_lossy());
+    let complete_words = |word: &OsStr| words(&previous_words(), &word.to_string_lossy());
     let ctl = COMMANDS.into_iter().fold(ctl, |ctl, name| {
         ctl.mut_subcommand(name, |command| {
-            command.mut_arg("words", |argument| argument.add(ArgValueCompleter::new(words)))
+            command.mut_arg("words", |argument| argument.add(ArgValueCompleter::new(complete_words)))
         })
     });
     let ctl = ctl.mut_subcommands(|command| {
@@ -110,9 +110,9 @@ fn with_completers(ctl: Command) -> Command {
             }
         })
     });
-    let kinds = |word: &OsStr| candidates(kinds(), &word.to_string_lossy());
+    let complete_kinds = |word: &OsStr| candidates(kinds(), &word.to_string_lossy());
     ctl.mut_subcommand("explain", |command| {
-        command.mut_arg("field", |argument| argument.add(ArgValueCompleter::new(kinds)))
+        command.mut_arg("field", |argument| argument.add(ArgValueCompleter::new(complete_kinds)))
     })
 }
 
@@ -186,8 +186,9 @@ fn previous_words() -> Vec<OsString> {
     let line: Vec<OsString> = std::env::args_os().skip_while(|word| word != "--").skip(1).collect();
     let index = std::env::var(INDEX_VARIABLE).ok().and_then(|index| index.parse().ok());
     let index = index.unwrap_or(line.len().saturating_sub(1)).min(line.len());
-    let is_appliance = line.get(1).is_some_and(|word| word == "ctl");
-    line[..index].iter().skip(usize::from(is_appliance)).cloned().collect()
+    // In `appliance ctl get`, drop the first word, so that `ctl` takes the place of the program's name.
+    let has_ctl_word = line.get(1).is_some_and(|word| word == "ctl");
+    line[..index].iter().skip(usize::from(has_ctl_word)).cloned().collect()
 }
 
 /// Kinds, or the names of the objects if `line` has a kind.

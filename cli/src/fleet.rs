@@ -76,15 +76,15 @@ pub(crate) async fn resolve(client: &Client, words: &[String]) -> Result<Vec<Str
         let wanted = labels.iter().copied().map(label).collect::<Result<Vec<_>, _>>()?;
         let matching =
             known.iter().filter(|(_, has)| wanted.iter().all(|(key, value)| has.get(key) == Some(value)));
-        let count = names.len();
-        names.extend(matching.map(|(name, _)| name.clone()));
-        if names.len() == count {
+        let matching = Vec::from_iter(matching.map(|(name, _)| name.clone()));
+        if matching.is_empty() {
             let labels = labels.join(",");
             let message = Message::from(format!("no host has {labels}; "))
                 .mention("status --all")
                 .then(" lists the hosts and their labels");
             return Err(message.into());
         }
+        names.extend(matching);
     }
 
     names.sort_unstable();

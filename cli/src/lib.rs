@@ -137,8 +137,10 @@ pub fn usage_error(program: &str, line: &[OsString], error: &clap::Error) -> Exi
             }
 
             let command = usage::command(line);
-            let compares = command.as_deref() == Some("sync") && line.iter().any(|word| word == "--check");
-            ExitCode::from(failure_code(if compares { Some("diff") } else { command.as_deref() }))
+            // `sync --check` has the exit codes of `diff`.
+            let is_sync_check =
+                command.as_deref() == Some("sync") && line.iter().any(|word| word == "--check");
+            ExitCode::from(failure_code(if is_sync_check { Some("diff") } else { command.as_deref() }))
         }
     }
 }
@@ -174,7 +176,7 @@ pub fn understand(arguments: Vec<OsString>) -> Result<Vec<OsString>, ExitCode> {
 
 /// Runs one command, prints its error and returns its exit code.
 fn execute(args: Args, env: &mut Environment) -> u8 {
-    let failure_code = failure_code(match args.command {
+    let code_on_failure = failure_code(match args.command {
         Some(Command::Diff(_) | Command::Sync(SyncFile { check: true, .. })) => Some("diff"),
         Some(Command::Trace(_)) => Some("trace"),
         Some(Command::Test(_)) => Some("test"),
@@ -188,7 +190,7 @@ fn execute(args: Args, env: &mut Environment) -> u8 {
     match status {
         Ok(ExitStatus::Success) => 0,
         Ok(ExitStatus::Differs | ExitStatus::Denied | ExitStatus::TestFailed) => 1,
-        Ok(ExitStatus::Failure) => failure_code,
+        Ok(ExitStatus::Failure) => code_on_failure,
         Ok(ExitStatus::NotConfirmed) => 3,
         Ok(ExitStatus::NoAnswer) => 4,
         Err(mut error) => {
@@ -203,7 +205,7 @@ fn execute(args: Args, env: &mut Environment) -> u8 {
             {
                 env.console.err(hint.then("\n"));
             }
-            failure_code
+            code_on_failure
         }
     }
 }

@@ -62,19 +62,18 @@ fn fixed_port(text: &str) -> Result<PortFilter, String> {
 
     let (name, protocol) =
         text.split_once('/').map_or((&text[..], None), |(name, protocol)| (name, Some(protocol)));
-    let known = appliance_resources::services::services().find(|(known, _)| *known == name);
-    let number = known.map_or(name, |(_, ports)| ports).split('/').next().unwrap_or_default().parse().ok();
-    let find = |text: &str| {
-        ProtocolName::ALL
-            .iter()
-            .find(|known| known.as_str().eq_ignore_ascii_case(text))
-            .map(|known| Some(known.number()))
+    let service = appliance_resources::services::services().find(|(known, _)| *known == name);
+    let port = service.map_or(name, |(_, ports)| ports);
+
+    let invalid = || {
+        "must be one port, such as 5432, 53/udp or https, ping, or a protocol, such as vrrp or proto/103"
+            .to_owned()
     };
-    number
-        .zip(protocol.map_or(Some(None), find))
-        .map(|(number, protocol)| PortFilter::Port { number, protocol })
-        .ok_or_else(|| {
-            "must be one port, such as 5432, 53/udp or https, ping, or a protocol, such as vrrp or proto/103"
-                .to_owned()
-        })
+    let number = port.split('/').next().unwrap_or_default().parse().map_err(|_| invalid())?;
+    let Some(protocol) = protocol else { return Ok(PortFilter::Port { number, protocol: None }) };
+    let known = ProtocolName::ALL
+        .iter()
+        .find(|known| known.as_str().eq_ignore_ascii_case(protocol))
+        .ok_or_else(invalid)?;
+    Ok(PortFilter::Port { number, protocol: Some(known.number()) })
 }

@@ -1,4 +1,7 @@
 //! What the rest of `ctl` must know about a command before it runs, such as whether it writes or needs a pager.
+//!
+//! Three properties are easy to confuse. `changes` is about objects (`allow`, also `diff`), `replaces_rules` about administration that
+//! gives a host other rules (`join`), and `writes` about having a result for `--json` (`allow` and `join`, but not `diff`).
 
 use super::{
     Apply, Command, Create, Datastore, Delete, Label, Migrate, Patch, Write, cluster, traffic, trial,

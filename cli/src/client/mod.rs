@@ -75,11 +75,13 @@ pub(crate) struct Client {
     progress: Progress,
     /// The index of the server that is asked next.
     server: AtomicUsize,
+    /// The connection that is kept for the next request.
     idle: Mutex<Option<IdleConnection>>,
     /// The name of the first node that has responded.
     node: OnceLock<String>,
     /// The version of that node.
     version: OnceLock<String>,
+    /// Whether any attempt had an unknown outcome.
     has_lost_response: AtomicBool,
     /// The value of [`SILENT_HOSTS_HEADER`] in the last response that had it.
     has_silent_hosts: OnceLock<AtomicBool>,
@@ -458,20 +460,7 @@ impl Client {
         let request = self.build(outgoing)?;
         match tokio::time::timeout(self.response_timeout, sender.send_request(request)).await {
             Ok(Ok(response)) => {
-                if let Some(node) = response.headers().get(NODE_HEADER).and_then(|name| name.to_str().ok()) {
-                    self.node.get_or_init(|| node.to_owned());
-                }
-                if let Some(version) =
-                    response.headers().get(VERSION_HEADER).and_then(|text| text.to_str().ok())
-                {
-                    self.version.get_or_init(|| version.to_owned());
-                }
-                self.note_for_tick(response.headers());
-                self.warnings.add(warnings::of(response.headers()));
-                self.warnings.mark_as_state(warnings::of_state(response.headers()));
-                if self.options.checks_version {
-                    self.warnings.add(warnings::version_mismatch(response.headers()).into_iter());
-                }
+                self.note_headers(response.headers());
                 Ok(response)
             }
             Ok(Err(error)) => Err(match transport::tls_reason(&error) {
@@ -486,6 +475,23 @@ impl Client {
                 &outgoing.method,
                 format!("no response within {} s", self.response_timeout.as_secs()),
             )),
+        }
+    }
+
+    /// Saves what the headers of a response say about the node, and collects their warnings.
+    fn note_headers(&self, headers: &HeaderMap) {
+        if let Some(node) = headers.get(NODE_HEADER).and_then(|name| name.to_str().ok()) {
+            self.node.get_or_init(|| node.to_owned());
+        }
+        if let Some(version) = headers.get(VERSION_HEADER).and_then(|text| text.to_str().ok()) {
+            self.version.get_or_init(|| version.to_owned());
+        }
+        self.note_for_tick(headers);
+
+        self.warnings.add(warnings::of(headers));
+        self.warnings.mark_as_state(warnings::of_state(headers));
+        if self.options.checks_version {
+            self.warnings.add(warnings::version_mismatch(headers).into_iter());
         }
     }
 

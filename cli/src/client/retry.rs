@@ -125,18 +125,21 @@ impl Retry {
         let no_leader = (duration > LATE_ANSWER || self.waited > WAIT_MAX)
             && self.attempts >= self.servers
             && self.unknown_outcome.is_none();
-        let more = self.attempts < self.attempts_max;
-        let all_servers_asked = self.attempts.is_multiple_of(self.servers);
+        let has_attempts_left = self.attempts < self.attempts_max;
+        // The servers are asked in turn, with a pause only after each full round.
+        let is_end_of_round = self.attempts.is_multiple_of(self.servers);
 
         match attempt {
             Attempt::Unavailable(_, error) if no_leader => Decision::Done(Err(error)),
-            Attempt::Unavailable(pause, _) if more && self.servers == 1 => Decision::SameServer(pause),
-            Attempt::Unavailable(pause, _) if more => {
-                Decision::NextServer(if all_servers_asked { pause } else { Duration::ZERO })
+            Attempt::Unavailable(pause, _) if has_attempts_left && self.servers == 1 => {
+                Decision::SameServer(pause)
             }
-            Attempt::OutcomeUnknown(error) if more && self.repeatable && self.servers > 1 => {
+            Attempt::Unavailable(pause, _) if has_attempts_left => {
+                Decision::NextServer(if is_end_of_round { pause } else { Duration::ZERO })
+            }
+            Attempt::OutcomeUnknown(error) if has_attempts_left && self.repeatable && self.servers > 1 => {
                 self.unknown_outcome.get_or_insert(error);
-                Decision::NextServer(if all_servers_asked { UNKNOWN_OUTCOME_PAUSE } else { Duration::ZERO })
+                Decision::NextServer(if is_end_of_round { UNKNOWN_OUTCOME_PAUSE } else { Duration::ZERO })
             }
             Attempt::Unavailable(_, error) | Attempt::OutcomeUnknown(error) => {
                 Decision::Done(Err(self.unknown_outcome.take().unwrap_or(error)))

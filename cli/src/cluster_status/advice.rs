@@ -18,7 +18,8 @@ const CERTIFICATE_DAYS_MIN: i64 = 14;
 
 /// Advice for the operator, the most urgent first. Empty for a healthy cluster.
 pub(crate) fn advice(status: &ClusterStatus, now: OffsetDateTime) -> Vec<Message> {
-    advice_for_check(status, false, now)
+    let accepts_two_voters = false;
+    advice_for_check(status, accepts_two_voters, now)
 }
 
 /// Like `advice`, but leaves out the risk of two voters if the operator has accepted it with `cluster check --accept two-voters`.
@@ -108,9 +109,12 @@ fn advice_few_voters(status: &ClusterStatus) -> Option<Message> {
 /// The names of the members that keep the cluster below the highest feature level that another member supports.
 pub(crate) fn members_below_highest_level(status: &ClusterStatus) -> Vec<&str> {
     let level = |member: &MemberStatus| member.feature_level.unwrap_or(0);
-    let highest =
-        status.members.iter().map(level).max().filter(|highest| Some(*highest) > status.feature_level);
-    let below = status.members.iter().filter(|member| Some(level(member)) < highest);
+    let Some(highest) = status.members.iter().map(level).max() else { return Vec::new() };
+    let cluster_is_at_highest = status.feature_level.is_some_and(|current| current >= highest);
+    if cluster_is_at_highest {
+        return Vec::new();
+    }
+    let below = status.members.iter().filter(|member| level(member) < highest);
     below.map(|member| member.name.as_str()).collect()
 }
 
@@ -225,6 +229,7 @@ pub(crate) fn has_problem(member: &MemberStatus, now: OffsetDateTime) -> bool {
     !advice_member(member, now).is_empty()
 }
 
+/// Advice about the data, the enforcement, the certificate and the lag of one member.
 fn advice_member(member: &MemberStatus, now: OffsetDateTime) -> Vec<Message> {
     let name = &member.name;
     let mut advice = Vec::new();

@@ -35,8 +35,10 @@ pub(crate) fn read(answer: &Value) -> Result<ClusterStatus, String> {
 pub(crate) fn recovery_candidate(status: &ClusterStatus) -> Option<RecoveryCandidate> {
     let candidates = || status.reachable_members().filter(|member| !member.diverged);
     let terms_known = candidates().all(|member| member.last_term.is_some());
+    // The term and the index of the last entry. Terms count only if every candidate reports one.
     let log = |member: &MemberStatus| {
-        (member.last_term.filter(|_| terms_known).unwrap_or(0), member.last.unwrap_or(0))
+        let term = if terms_known { member.last_term.unwrap_or(0) } else { 0 };
+        (term, member.last.unwrap_or(0))
     };
     let applied = |member: &MemberStatus| member.applied.unwrap_or(0);
 

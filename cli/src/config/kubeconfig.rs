@@ -67,20 +67,20 @@ pub(crate) fn read(path: &Path, read: ReadFile) -> Result<Remote, String> {
     let at_line = |line, why| format!("{}: {why} (line {line})", path.display());
     let (file, node) = yaml::deserialize::<Kubeconfig>(&read_file(path, read)?)
         .map_err(|error| at_line(error.line, format!("not a kubeconfig: {}", error.message)))?;
-    let at = |parent: &str, field: &str, why| at_line(node.line_of(&format!("{parent}.{field}")), why);
+    let at_field = |parent: &str, field: &str, why| at_line(node.line_of(&format!("{parent}.{field}")), why);
 
     // Each `in_…` is the path of an entry in the file, from which an error gets its line number.
     let name = file.current_context.filter(|name| !name.is_empty());
     let context = name
         .ok_or("no current-context is set".to_owned())
         .and_then(|name| find(file.contexts.unwrap_or_default(), "context", name));
-    let (context, in_context) = context.map_err(|error| at("", "current-context", error))?;
+    let (context, in_context) = context.map_err(|error| at_field("", "current-context", error))?;
     let (cluster, in_cluster) = find(file.clusters.unwrap_or_default(), "cluster", context.cluster)
-        .map_err(|error| at(&in_context, "cluster", error))?;
+        .map_err(|error| at_field(&in_context, "cluster", error))?;
     let (user, in_user) = find(file.users.unwrap_or_default(), "user", context.user)
-        .map_err(|error| at(&in_context, "user", error))?;
+        .map_err(|error| at_field(&in_context, "user", error))?;
 
-    let unsupported = |parent: &str, field| at(parent, field, format!("{field} is not supported"));
+    let unsupported = |parent: &str, field| at_field(parent, field, format!("{field} is not supported"));
     let is_false = |value: &Value| *value == false || value.as_str().and_then(yaml::boolean) == Some(false);
     if cluster.insecure_skip_tls_verify.as_ref().is_some_and(|value| !is_false(value)) {
         return Err(unsupported(&in_cluster, "insecure-skip-tls-verify"));
@@ -93,7 +93,7 @@ pub(crate) fn read(path: &Path, read: ReadFile) -> Result<Remote, String> {
     let folder = path.parent().unwrap_or(Path::new("."));
     let pem = |data: &Option<String>, file: &Option<PathBuf>, parent: &str, name: &str| match (data, file) {
         (Some(data), _) => {
-            decode(data).ok_or_else(|| at(parent, name, format!("{name} is not base64"))).map(Some)
+            decode(data).ok_or_else(|| at_field(parent, name, format!("{name} is not base64"))).map(Some)
         }
         (None, Some(file)) => read_text_file(&folder.join(file), read).map(Some),
         (None, None) => Ok(None),
@@ -105,7 +105,7 @@ pub(crate) fn read(path: &Path, read: ReadFile) -> Result<Remote, String> {
         "certificate-authority-data",
     )?
     .ok_or_else(|| {
-        at(
+        at_field(
             &in_cluster,
             "",
             "the cluster has no certificate-authority, so the server cannot be verified".into(),
@@ -125,7 +125,7 @@ pub(crate) fn read(path: &Path, read: ReadFile) -> Result<Remote, String> {
         _ => Credentials::None,
     };
 
-    let endpoints = all_endpoints(&cluster).map_err(|error| at(&in_cluster, "server", error))?;
+    let endpoints = all_endpoints(&cluster).map_err(|error| at_field(&in_cluster, "server", error))?;
     Ok(Remote { endpoints, ca, server_name: cluster.tls_server_name, credentials })
 }
 

@@ -107,8 +107,8 @@ pub(crate) fn resolve(
     let warnings: Vec<String> = file.iter().filter_map(calicoctl_cfg::ConfigFile::warning).collect();
     let found = |connection| Ok(Resolved { connection, warnings });
 
-    let remote_flags = flags.server.is_some() || flags.kubeconfig.is_some();
-    if flags.socket.is_some() && remote_flags {
+    let has_remote_flag = flags.server.is_some() || flags.kubeconfig.is_some();
+    if flags.socket.is_some() && has_remote_flag {
         return Err("--socket cannot be combined with --kubeconfig or --server".into());
     }
     if let Some(socket) = &flags.socket {
@@ -117,7 +117,7 @@ pub(crate) fn resolve(
     let environment_kubeconfig = environment.kubeconfig.as_ref().map(PathBuf::from);
     // Read only when it is needed: an unusable default file must not affect a connection that is chosen elsewhere.
     let file_remote = || file.as_ref().map_or(Ok(None), |file| file.remote(read));
-    if remote_flags {
+    if has_remote_flag {
         let kubeconfig = flags.kubeconfig.clone().or(environment_kubeconfig);
         return found(remote_connection(flags.server.as_deref(), kubeconfig.as_deref(), file_remote, read)?);
     }
@@ -129,14 +129,14 @@ pub(crate) fn resolve(
         return found(Connection::Tls(remote));
     }
 
-    let environment_remote = environment.server.is_some() || environment_kubeconfig.is_some();
-    if environment.socket.is_some() && environment_remote {
+    let has_remote_variable = environment.server.is_some() || environment_kubeconfig.is_some();
+    if environment.socket.is_some() && has_remote_variable {
         return Err("APPLIANCE_SOCKET cannot be combined with APPLIANCE_KUBECONFIG or APPLIANCE_SERVER; unset one, or use a flag".into());
     }
     if let Some(socket) = &environment.socket {
         return found(Connection::Socket(PathBuf::from(socket)));
     }
-    if environment_remote {
+    if has_remote_variable {
         let server = environment.server.as_deref();
         return found(remote_connection(server, environment_kubeconfig.as_deref(), file_remote, read)?);
     }
@@ -146,16 +146,20 @@ pub(crate) fn resolve(
 
     // `KUBECONFIG` counts only on a host without a node. A stopped node has no socket, so the data directory is checked too: otherwise
     // `ctl` could connect to a Kubernetes cluster on the same host.
-    let exists =
-        |path: &&str| read(Path::new(path)).err().is_none_or(|error| error.kind() != io::ErrorKind::NotFound);
-    let kubectl =
-        environment.kubectl.as_deref().filter(|_| ![DEFAULT_SOCKET, DEFAULT_DATA_DIR].iter().any(exists));
-    match kubectl.and_then(|paths| paths.split(':').find(exists)) {
-        Some(path) => found(Connection::Tls(
-            kubeconfig::read(Path::new(path), read).map_err(|error| format!("KUBECONFIG: {error}"))?,
-        )),
-        None => found(Connection::Socket(PathBuf::from(DEFAULT_SOCKET))),
+    let exists = |path: &&str| match read(Path::new(path)) {
+        Ok(_) => true,
+        Err(error) => error.kind() != io::ErrorKind::NotFound,
+    };
+    let has_node = || [DEFAULT_SOCKET, DEFAULT_DATA_DIR].iter().any(exists);
+    if let Some(paths) = &environment.kubectl
+        && !has_node()
+        && let Some(path) = paths.split(':').find(exists)
+    {
+        let remote =
+            kubeconfig::read(Path::new(path), read).map_err(|error| format!("KUBECONFIG: {error}"))?;
+        return found(Connection::Tls(remote));
     }
+    found(Connection::Socket(PathBuf::from(DEFAULT_SOCKET)))
 }
 
 /// Builds a TLS connection. The addresses come from `server`, or else from the kubeconfig. The CA and the credentials come from the

@@ -159,8 +159,11 @@ impl Console {
         self.print_warnings();
 
         let text = page.finish();
-        let pager = self.pager.as_ref().filter(|pager| pager.is_needed_for(&text));
-        if !pager.is_some_and(|pager| self.progress.interrupt(|| pager.show(&text))) {
+        let was_paged = match &self.pager {
+            Some(pager) if pager.is_needed_for(&text) => self.progress.interrupt(|| pager.show(&text)),
+            _ => false,
+        };
+        if !was_paged {
             self.print_out(&text);
         }
     }

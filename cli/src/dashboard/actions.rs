@@ -120,7 +120,9 @@ impl Actions {
     /// Makes a change, or starts its trial. The rules can have changed since the preview, so a direct change is checked again. If it fails
     /// that check or needs a trial, the result is the new preview.
     async fn run(&self, command: &[&str], on_trial: bool) -> io::Result<Value> {
-        let (_, direct) = COMMANDS.into_iter().find(|(name, _)| *name == command[0]).unwrap_or_default();
+        // The flags of a command that is not in the list, such as `allow`, are empty.
+        let (_, direct_flags) =
+            COMMANDS.into_iter().find(|(name, _)| *name == command[0]).unwrap_or_default();
         let yes: &[&str] = if command[0] == "protect" { &["--yes"] } else { &[] };
         if on_trial {
             return self.json(command, &[yes, &ON_TRIAL].concat(), "").await;
@@ -130,7 +132,7 @@ impl Actions {
         if preview.record.error.is_some() || !preview.needs_trial.is_empty() {
             return Ok(preview.for_page());
         }
-        self.json(command, &[yes, direct].concat(), "").await
+        self.json(command, &[yes, direct_flags].concat(), "").await
     }
 
     /// Starts a trial that enforces a staged policy.
@@ -158,6 +160,7 @@ impl Actions {
         )
     }
 
+    /// Like `record`, with the result as JSON. `input` is the standard input of the command.
     async fn json(&self, command: &[&str], flags: &[&str], input: &str) -> io::Result<Value> {
         Ok(json!(self.record(command, flags, input).await?))
     }
@@ -215,7 +218,8 @@ fn command(body: &Value) -> Option<Vec<&str>> {
     let words = words(body)?;
     let is_known = COMMANDS.iter().any(|(name, _)| words.first() == Some(name));
 
-    // With a kind as its first word, `label` would change any object.
+    // With a kind as its first word, `label` would change any object. That form has at least four words that are no flags, as in
+    // `label node web1 role=web`, and the form for a host has three.
     let (start, operands) = split_operands(&words);
     let plain_words = start.iter().filter(|word| !word.starts_with('-')).chain(operands.iter().skip(1));
     let names_kind = words.first() == Some(&"label") && plain_words.count() > 3;
@@ -233,7 +237,7 @@ fn words(body: &Value) -> Option<Vec<&str>> {
     start.iter().all(is_known).then_some(words)
 }
 
-/// Divides the words before `--`. Only the first part can have flags.
+/// Splits the words at `--`, which stays at the start of the second part. Only the first part can have flags.
 fn split_operands<'a>(words: &'a [&'a str]) -> (&'a [&'a str], &'a [&'a str]) {
     words.split_at(words.iter().position(|word| *word == "--").unwrap_or(words.len()))
 }

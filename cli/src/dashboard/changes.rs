@@ -175,11 +175,15 @@ async fn of_revision(client: &Client, number: &str) -> Result<(RevisionSpec, Vec
 async fn of_trial(client: &Client, name: &str) -> Result<Vec<Changed>, ClientError> {
     let trial = read_own_copy(client, &ResourceKey::global(Kind::Trial, name)).await?;
     let list = |field: &str| trial["spec"][field].as_array().cloned().unwrap_or_default();
-    let put = list("put").into_iter().filter_map(|object| {
-        Some((object::key(Kind::from_alias(object["kind"].as_str()?)?, &object), Some(object)))
+    let written = list("put").into_iter().filter_map(|object| {
+        let kind = Kind::from_alias(object["kind"].as_str()?)?;
+        Some((object::key(kind, &object), Some(object)))
     });
+    let deletions = list("delete");
+    let deleted = deletions.iter().filter_map(key).map(|key| (key, None));
+
     let mut changes = Vec::new();
-    for (key, after) in put.chain(list("delete").iter().filter_map(key).map(|key| (key, None))) {
+    for (key, after) in written.chain(deleted) {
         let before = match read_own_copy(client, &key).await {
             Err(error) if error.is_not_found(&key) => None,
             stored => Some(stored?),

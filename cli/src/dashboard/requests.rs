@@ -121,7 +121,10 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) async fn respond(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {
-        let path = Some(request.uri().path()).filter(|path| *path != "/").unwrap_or("/index.html");
+        let path = match request.uri().path() {
+            "/" => "/index.html",
+            path => path,
+        };
         if !is_own(request.headers()) {
             return error(StatusCode::FORBIDDEN, "this page is only for 127.0.0.1 and localhost");
         }
@@ -226,8 +229,10 @@ async fn cluster_status(client: &Client) -> Result<Value, ClientError> {
 /// and its website could then read the responses. Any port is accepted, because of `ssh -L`.
 fn is_own(headers: &HeaderMap) -> bool {
     let Some(host) = headers.get("host").and_then(|host| host.to_str().ok()) else { return false };
-    let name =
-        host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(host, |(name, _)| name);
+    let name = match host.rsplit_once(':') {
+        Some((name, port)) if port.parse::<u16>().is_ok() => name,
+        _ => host,
+    };
     ["127.0.0.1", "localhost", "[::1]"].contains(&name)
         && headers.get("origin").is_none_or(|origin| *origin == format!("http://{host}"))
 }

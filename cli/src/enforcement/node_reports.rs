@@ -148,7 +148,8 @@ pub(crate) fn lines(found: &[NotEnforced], status: &ClusterStatus) -> Vec<Messag
         // For a host that is no member, a terminal also shows how to let it join or how to remove its rules.
         let not_returned = status.not_returned.iter().find(|host| host.name == *node);
         let command = format!("appliance token create --node-name {node}");
-        let token = match not_returned.map(|host| &host.restricted).or(status.was_restricted.get(node)) {
+        let is_restricted = not_returned.map(|host| &host.restricted).or(status.was_restricted.get(node));
+        let token = match is_restricted {
             Some(true) => format!("`{command} --restricted`"),
             Some(false) => format!("`{command}`"),
             None => format!(

@@ -76,13 +76,15 @@ async fn wait(
     revision: u64,
     written: &[ResourceKey],
 ) -> Result<(), CommandError> {
-    // An unchanged object has its old revision, which does not cover the earlier commands of a script.
+    // If nothing has changed, wait for the last change of policy too. An unchanged object has its old revision, which does not cover the
+    // earlier commands of a script.
     let has_changed = client.outcome().record().changed;
-    let mut revision = if revision == 0 { None } else { Some(revision) };
-    if revision.is_none() || !has_changed {
-        revision = revision.max(cluster_status::read(&client.get(path::STATUS).await?)?.policy_revision);
+    let mut target = if revision == 0 { None } else { Some(revision) };
+    if target.is_none() || !has_changed {
+        let last_change = cluster_status::read(&client.get(path::STATUS).await?)?.policy_revision;
+        target = target.max(last_change);
     }
-    let Some(revision) = revision else { return Ok(()) };
+    let Some(revision) = target else { return Ok(()) };
 
     let started = Instant::now();
     let activity = client.progress().begin(format_args!("waiting until all hosts enforce change {revision}"));
@@ -246,7 +248,8 @@ fn progress(
     unaffected: &BTreeSet<&str>,
     revision: u64,
 ) -> Progress {
-    // A node without a connection cannot withdraw what it has reported, so only connected nodes can mark a member as contested.
+    // A member is *contested* if two machines claim to be it. A node without a connection cannot withdraw what it has reported, so only
+    // connected nodes can mark a member as contested.
     let current = reports.iter().filter(|report| report.disconnected.is_none());
     let contested: BTreeSet<&String> = current.flat_map(|report| &report.contested_members).collect();
 
@@ -283,11 +286,14 @@ fn progress(
         waiting.push((name.clone(), reason));
     }
 
-    match (blocked.is_empty(), waiting.is_empty()) {
-        (false, _) => Progress::Blocked(blocked),
-        _ if !too_old.is_empty() => Progress::TooOld(too_old),
-        (true, false) => Progress::Waiting(waiting),
-        (true, true) => Progress::Enforced,
+    if !blocked.is_empty() {
+        Progress::Blocked(blocked)
+    } else if !too_old.is_empty() {
+        Progress::TooOld(too_old)
+    } else if !waiting.is_empty() {
+        Progress::Waiting(waiting)
+    } else {
+        Progress::Enforced
     }
 }
 

@@ -290,8 +290,12 @@ impl Environment {
             self.describe_logins(&mut client);
         }
         if self.can_close_ssh && client.is_local() {
-            let own = client.ssh_session().map(|session| [session.local.port()].into());
-            client.set_ssh_ports(&own.unwrap_or_else(self.ssh_ports));
+            // The port of the operator's own session is enough. Without one, search the processes for SSH servers.
+            let ports = match client.ssh_session() {
+                Some(session) => BTreeSet::from([session.local.port()]),
+                None => (self.ssh_ports)(),
+            };
+            client.set_ssh_ports(&ports);
         }
         Ok(client)
     }
@@ -330,8 +334,8 @@ fn counts_logins(args: &Args) -> bool {
     match &args.command {
         Some(Command::Block(block)) => {
             let has_terminal = io::stdin().is_terminal() || io::stderr().is_terminal();
-            block.by.is_none()
-                && (block.list.filename.is_none() || has_terminal || !session::is_in_container())
+            let is_list_job = || block.list.filename.is_some() && !has_terminal && session::is_in_container();
+            block.by.is_none() && !is_list_job()
         }
         Some(Command::Unblock(unblock)) => unblock.by.is_none(),
         Some(Command::Dashboard(_)) => true,

@@ -31,6 +31,7 @@ pub fn ssh_connection() -> Option<String> {
 /// an old shell of tmux, or through `podman exec`. The set is empty for all other callers, because a password guesser has a connection too.
 pub(crate) fn login_ports() -> BTreeSet<u16> {
     let named: Option<TcpConnection> = ssh_connection().and_then(|text| text.parse().ok());
+    // A *detached* process has outlived the login that it names, or runs in a place that hides its login.
     let is_detached = match named {
         Some(named) => established().is_ok_and(|open| !open.contains(&named)),
         None => is_in_container() || MULTIPLEXERS.iter().any(|name| inherited(name).is_some()),
@@ -95,5 +96,7 @@ fn ancestry() -> impl Iterator<Item = u32> {
 fn parent(process: u32) -> Option<u32> {
     // The format is `PID (NAME) STATE PARENT …`, and the name can contain blanks and parentheses.
     let status = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-    status.rsplit_once(')')?.1.split_whitespace().nth(1)?.parse().ok().filter(|parent| *parent > 0)
+    let (_, after_name) = status.rsplit_once(')')?;
+    let parent = after_name.split_whitespace().nth(1)?.parse().ok()?;
+    (parent > 0).then_some(parent)
 }

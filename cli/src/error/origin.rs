@@ -25,8 +25,10 @@ impl Origin {
     /// One line for each cause: `FILE:LINE (document N): OBJECT: CAUSE`. The lines after the first are indented.
     pub(crate) fn lines(&self, refusal: &Refusal) -> Message {
         if refusal.fields.is_empty() {
-            let whole = || Message::from(self.place("")).then(": ").then(&refusal.text);
-            return self.stale_version(refusal).map_or_else(whole, Message::from);
+            return match self.stale_version(refusal) {
+                Some(explanation) => Message::from(explanation),
+                None => Message::from(self.place("")).then(": ").then(&refusal.text),
+            };
         }
 
         let line = |field: &InvalidField| {
@@ -77,6 +79,7 @@ impl Origin {
         Some(format!("{}: {text}", self.place(VERSION_PATH)))
     }
 
+    /// The file, the line and the object of the field at `path`. An empty path stands for the whole object.
     fn place(&self, path: &str) -> String {
         let source = Source { line: self.node.line_of(path), ..self.source.clone() };
         format!("{source}: {}", object_name(&self.target))

@@ -1,6 +1,7 @@
 //! Describes what a change opens and closes in sentences, such as "on db1, this change closes 5432/tcp for 10.0.0.0/8".
 //!
 //! The sentences replace the tables of a plan where there is no room for them: on standard error, and at the end of a trial.
+//! A *loser* is a client that has used a service, and loses its access.
 
 use appliance_analysis::access::{ChangedRow, Way};
 use appliance_protocol::queries::plan::Plan;
@@ -73,8 +74,8 @@ fn rows(plan: &Plan) -> Vec<(String, &ChangedRow)> {
     let mut rows = Vec::new();
     for group in &plan.change.groups {
         let hosts = first_names(&group.hosts, NAMED_MAX);
-        let telling = group.rows.iter().filter(|row| !is_implied(row, &group.rows));
-        rows.extend(telling.map(|row| (hosts.clone(), row)));
+        let informative = group.rows.iter().filter(|row| !is_implied(row, &group.rows));
+        rows.extend(informative.map(|row| (hosts.clone(), row)));
     }
 
     rows.sort_by_key(|(_, row)| (row.losers.is_empty(), row.target.program.is_none()));

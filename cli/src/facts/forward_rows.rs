@@ -22,15 +22,13 @@ pub(super) fn is_whole_address(listed: &RuleExposure) -> bool {
 /// matches.
 pub(super) fn translates_in(listed: &RuleExposure, row: &AccessRow) -> bool {
     let is_target = |found: Translation| {
-        listed.forwards_to.is_none_or(|target| {
-            // The translation in a row has no port if the forward keeps the port.
-            let keeps_port =
-                |port| listed.rule.protocol.is_some_and(|own| row.target.ports.contains(own.number(), port));
-
-            found.address == target.address
-                && (found.port == target.port
-                    || (found.port.is_none() && target.port.is_some_and(keeps_port)))
-        })
+        let Some(target) = listed.forwards_to else { return true };
+        // The translation in a row has no port if the forward keeps the port.
+        let keeps_port =
+            |port| listed.rule.protocol.is_some_and(|own| row.target.ports.contains(own.number(), port));
+        let is_same_port =
+            found.port == target.port || (found.port.is_none() && target.port.is_some_and(keeps_port));
+        found.address == target.address && is_same_port
     };
     let mut translations = row.access.shares.iter().filter_map(|share| share.decision.translation);
 
@@ -41,6 +39,7 @@ pub(super) fn translates_in(listed: &RuleExposure, row: &AccessRow) -> bool {
 pub(super) fn is_at_address_of(rule: &Rule, row: &AccessRow) -> bool {
     let nets = &rule.destination.nets;
     let is_in_row = |text: &String| {
+        // Only a single address can rule a row out, and only if the row is known not to contain it.
         let single = parse_net(text).filter(|net| net.prefix_len() == net.max_prefix_len());
 
         single.is_none_or(|net| row.target.at.contains(net.addr()) != Some(false))

@@ -47,7 +47,8 @@ pub(crate) fn all_problems(host: &HostExposure) -> Vec<Message> {
     problems
 }
 
-/// What is wrong with a host: its alarms, its gaps, and the reasons why its rules may be out of date.
+/// What is wrong with a host: its alarms, its *gaps* (the ways in which its protection is incomplete), and the reasons why its rules
+/// may be out of date.
 pub(crate) fn problems(host: &HostExposure) -> Vec<Message> {
     let state = host.state();
 
@@ -65,6 +66,7 @@ pub(crate) fn problems(host: &HostExposure) -> Vec<Message> {
     }
 
     if state.has_gap(GapKind::LostChanges) {
+        // The following message replaces that of the gap `Outdated`.
         let outdated = state.gaps.iter().find(|gap| gap.kind == GapKind::Outdated);
         problems.retain(|problem| outdated.is_none_or(|gap| gap.text() != *problem));
         problems.push(Message::default().either(
@@ -180,8 +182,9 @@ pub(crate) fn forwarding_note(
     limit: impl Fn(usize) -> usize,
 ) -> Option<Fact> {
     let forwarding = host.exposure.forwarding.as_ref()?;
-    let forwards = forwarding.is_closed || !forwarding.paths.is_empty();
-    if !forwards || (is_named && exceptions(forwarding).is_empty()) {
+    let has_state = forwarding.is_closed || !forwarding.paths.is_empty();
+    let would_repeat = is_named && exceptions(forwarding).is_empty();
+    if !has_state || would_repeat {
         return None;
     }
 
@@ -201,7 +204,8 @@ fn forwarding_state(forwarding: &Forwarding, limit: usize) -> String {
 
 /// The paths between interfaces that differ from the default, at least in part.
 fn exceptions(forwarding: &Forwarding) -> BTreeSet<String> {
-    let paths = forwarding.paths.iter().filter(|path| path.partly || path.is_open == forwarding.is_closed);
+    let differs_from_default = |path_is_open: bool| path_is_open == forwarding.is_closed;
+    let paths = forwarding.paths.iter().filter(|path| path.partly || differs_from_default(path.is_open));
     paths.map(ToString::to_string).collect()
 }
 

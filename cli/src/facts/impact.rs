@@ -160,6 +160,7 @@ fn describe(change: &VerdictChange) -> String {
     format!("{} {direction}: {}", names(&change.endpoints, LINE_ENDPOINTS_MAX), words.join(" "))
 }
 
+/// Joins values with commas. A list of exclusions such as `!22,!80` becomes `other than 22,80`.
 fn values(list: &[String]) -> String {
     match list.join(",") {
         excluded if excluded.starts_with('!') => format!("other than {}", excluded.replace('!', "")),

@@ -45,9 +45,11 @@ impl Intent {
 
         match rule {
             _ if replaces || spec.instead_of.is_some() => Intent::Both,
-            // Removing an `allow` closes traffic, and so does adding a `deny`.
-            Some(rule) if spec.allow.is_some() == rule.remove => Intent::Closes,
-            Some(_) => Intent::Opens,
+            Some(rule) => {
+                // Removing an `allow` closes traffic, and so does adding a `deny`.
+                let closes = if spec.allow.is_some() { rule.remove } else { !rule.remove };
+                if closes { Intent::Closes } else { Intent::Opens }
+            }
             None if spec.block.is_some() => Intent::Closes,
             None if spec.unblock.is_some() || spec.unprotect.is_some() => Intent::Opens,
             None => Intent::Both,
@@ -106,10 +108,10 @@ impl NotInForce {
     /// One paragraph for each rule that needs a missing module. Removes the hosts of these rules from `causes`.
     fn missing_modules(&self, causes: &mut BTreeMap<LagCause, Vec<&LaggingHost>>) -> Vec<String> {
         let NotInForce::Change(Enforcement { missing_modules, .. }) = self else { return Vec::new() };
-        causes.retain(|cause, hosts| {
-            hosts.retain(|host| *cause != LagCause::Refuses || !missing_modules.contains_key(&host.name));
-            !hosts.is_empty()
-        });
+        if let Some(refusing) = causes.get_mut(&LagCause::Refuses) {
+            refusing.retain(|host| !missing_modules.contains_key(&host.name));
+        }
+        causes.retain(|_, hosts| !hosts.is_empty());
 
         let mut hosts_by_problem = BTreeMap::<_, Vec<_>>::new();
         for (host, gaps) in missing_modules {

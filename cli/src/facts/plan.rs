@@ -242,10 +242,10 @@ pub(super) fn is_implied(row: &ChangedRow, all: &[ChangedRow]) -> bool {
     let mut shares = row.before.passing().chain(row.after.passing());
     let is_for_network = shares.any(|share| share.decision.cause == Cause::Network);
 
-    (row.is_housekeeping() || is_forwarded_dhcp(row) || (is_for_network && row.target.program.is_none()))
-        && !is_rest(row)
-        && row.losers.is_empty()
-        && all.iter().any(|other| other.target.way == row.target.way && is_rest(other))
+    let is_side_effect =
+        row.is_housekeeping() || is_forwarded_dhcp(row) || (is_for_network && row.target.program.is_none());
+    let has_rest_row = || all.iter().any(|other| other.target.way == row.target.way && is_rest(other));
+    is_side_effect && !is_rest(row) && row.losers.is_empty() && has_rest_row()
 }
 
 /// Whether this is the row of all other ports.

@@ -3,7 +3,9 @@
 //! The clients of a row come only from the node's `AccessTable`. The host's list of rules adds authors and remarks. A rule that decides no
 //! connection gets a row without clients, so that the user can find and remove it.
 //!
-//! A port is *published* if NAT sends its connections to another address or port. One row stands for *all other ports*.
+//! A port is *published* if NAT sends its connections to another address or port. One row stands for *all other ports*, or the *rest*.
+//! A *share* is the part of a row's clients that get the same decision, and its *cause* is what decides. For example, the row 5432/tcp
+//! can have two shares: 10.0.0.0/8 passes because of a rule, and all other clients are denied by default.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -124,7 +126,8 @@ pub(crate) fn of_port(host: &HostExposure, protocol: u8, port: u16, is_wide: boo
     // A user often asks about a port because a rule for it has no effect, so such rules are shown too.
     let is_idle_rule =
         |row: &PortRow<'_>| row.state == PortState::Idle && row.first_port == Some((protocol, port));
-    rows.extend(of(host, table, true).into_iter().filter(is_idle_rule));
+    let lists_everything = true;
+    rows.extend(of(host, table, lists_everything).into_iter().filter(is_idle_rule));
     rows
 }
 
@@ -196,7 +199,8 @@ impl<'a> Reader<'a> {
         let adds_nothing =
             self.forwards_in(row).any(|group| is_whole_address(group[0])) && row.target.program.is_none();
 
-        !(is_unused(row) || adds_nothing) || self.has_open_rest || self.has_own_rule(row)
+        let is_informative = !is_unused(row) && !adds_nothing;
+        is_informative || self.has_open_rest || self.has_own_rule(row)
     }
 
     fn has_own_rule(&self, row: &AccessRow) -> bool {
@@ -338,9 +342,12 @@ impl<'a> Reader<'a> {
         shares.sort_by_key(|share| (!share.decision.passes(), names_clients(share)));
 
         let mut seen = BTreeSet::new();
-        let decisions = shares.into_iter().map(|share| &share.decision).filter(is_named);
-        let distinct = decisions.map(|decision| &decision.cause).filter(|cause| seen.insert(*cause));
-        let mut reasons = Vec::from_iter(distinct.map(|cause| self.reason(&row.target.ports, cause)));
+        let mut reasons = Vec::new();
+        for decision in shares.into_iter().map(|share| &share.decision).filter(is_named) {
+            if seen.insert(&decision.cause) {
+                reasons.push(self.reason(&row.target.ports, &decision.cause));
+            }
+        }
 
         // A forward translates even if something else decides about the connection.
         for group in self.forwards_in(row) {
@@ -400,6 +407,7 @@ impl<'a> Reader<'a> {
 
     /// Adds the rules that no row names yet, each with a remark if it is known to have no effect.
     fn add_other_rules(&self, rows: &mut Vec<PortRow<'a>>) {
+        // The rules that the rows name already, by their policy and number.
         let mut shown = BTreeSet::new();
         for cause in incoming(self.table).flat_map(causes).collect::<BTreeSet<_>>() {
             if let Cause::Rule(rule) = cause {
@@ -414,9 +422,14 @@ impl<'a> Reader<'a> {
         let names_all_rules = is_complete(self.table)
             && !incoming(self.table).flat_map(causes).any(|cause| *cause == Cause::ManyRules);
 
-        let others = incoming_rules(&self.host.exposure)
-            .filter(|listed| !is_default(listed) && shown.insert((&listed.policy, listed.number)));
-        for group in groups(others) {
+        let mut others = Vec::new();
+        for listed in incoming_rules(&self.host.exposure) {
+            if !is_default(listed) && shown.insert((&listed.policy, listed.number)) {
+                others.push(listed);
+            }
+        }
+
+        for group in groups(others.into_iter()) {
             let mut reason = Reason::of_rules(&group);
             let (protocol, port) = first_port(&group[0].rule);
 

@@ -58,6 +58,7 @@ impl Preview {
         // The limits of an observed host are stored, but they are not enforced.
         let is_observed = exposure.endpoints.iter().any(EndpointExposure::is_observed);
 
+        // The services of the host.
         let mut lines = vec![Fact::new(FactKind::SshStaysOpen, ssh_ports(exposure, is_observed))];
         let services = ServiceLines { exposure, limit: usize::MAX };
         if host.answered {
@@ -68,6 +69,7 @@ impl Preview {
         }
 
         let mut advice = advice_for_services(&host.name, &services, keep);
+        // What the host forwards, and what its *guests* lose: the containers and virtual machines at its bridges.
         if let Some(forwarding) = &exposure.forwarding {
             let is_bridge = |name: &&String| forwarding.guest_bridges.contains(*name);
             // With another audience than `Outside`, a further line already names the interfaces that stay open.
@@ -77,6 +79,7 @@ impl Preview {
                     && (bridges == service.closes_on.len() || service.audience == Some(Audience::Outside))
             };
 
+            // One line for the services that close in both IP versions, and one for each single version.
             for version in [None, Some(4), Some(6)] {
                 let is_listed = |service: &Service| {
                     closes_for_guests(service) && only_closing_version(service, forwarding) == version
@@ -103,6 +106,7 @@ impl Preview {
             advice.extend(advice_for_paths(&host.name, forwarding));
         }
 
+        // Observation, and outgoing connections.
         if is_observed {
             let command = quoted_words(["protect", &host.name]);
             let text = Message::from("nothing is closed yet, not even by --ssh-from or --outgoing, until: ")
@@ -169,7 +173,13 @@ fn only_closing_version(service: &Service, forwarding: &Forwarding) -> Option<u8
         })
     };
 
-    [(4, 6), (6, 4)].into_iter().find(|(kept, _)| stays_open(*kept)).map(|(_, closing)| closing)
+    if stays_open(4) {
+        Some(6)
+    } else if stays_open(6) {
+        Some(4)
+    } else {
+        None
+    }
 }
 
 fn ssh_ports(exposure: &Exposure, is_observed: bool) -> Message {

@@ -118,11 +118,13 @@ pub(crate) fn groups<'a>(rules: impl Iterator<Item = &'a RuleExposure>) -> Vec<V
 
     // Each endpoint of the host lists the rules that select it, so a rule can appear several times.
     let mut seen = BTreeSet::new();
-    let rules =
-        Vec::from_iter(rules.filter(|listed| {
-            seen.insert((&listed.policy, listed.number, listed.is_hidden, listed.is_bypassed))
-        }));
+    let mut distinct = Vec::new();
+    for listed in rules {
+        if seen.insert((&listed.policy, listed.number, listed.is_hidden, listed.is_bypassed)) {
+            distinct.push(listed);
+        }
+    }
 
-    let chunks = rules.chunk_by(|one, next| one.command.is_some() && identity(one) == identity(next));
+    let chunks = distinct.chunk_by(|one, next| one.command.is_some() && identity(one) == identity(next));
     chunks.map(<[_]>::to_vec).collect()
 }

@@ -69,10 +69,9 @@ pub(crate) fn of_host(host: &HostExposure, now: OffsetDateTime) -> Vec<Row> {
         let new = Row::of_rule(host, listed, now);
 
         // One command can have several rules that read the same, such as those for the two IP versions.
-        match rows
-            .last_mut()
-            .filter(|last| (&last.port, &last.source, &last.rule) == (&new.port, &new.source, &new.rule))
-        {
+        let reads_the_same =
+            |last: &&mut Row| (&last.port, &last.source, &last.rule) == (&new.port, &new.source, &new.rule);
+        match rows.last_mut().filter(reads_the_same) {
             Some(last) if new.last_use > last.last_use => *last = new,
             Some(_) => {}
             None => rows.push(new),

@@ -58,8 +58,9 @@ pub(crate) fn first_unread(input: &Input) -> Result<Option<PathBuf>, CommandErro
         let text = File::open(file).ok().and_then(|mut opened| read_text("", &mut opened).ok());
         text.is_some_and(|text| manifest::is_foreign(&text))
     };
-    let read = manifest_files(path, false)?;
-    Ok(manifest_files(path, true)?.into_iter().find(|file| !read.contains(file) && !is_foreign(file)))
+    let read = manifest_files(path, input.recursive)?;
+    let recursive = true;
+    Ok(manifest_files(path, recursive)?.into_iter().find(|file| !read.contains(file) && !is_foreign(file)))
 }
 
 fn read_text(name: &str, reader: &mut dyn Read) -> Result<String, CommandError> {
@@ -87,7 +88,9 @@ fn manifest_files(path: &Path, recursive: bool) -> Result<Vec<PathBuf>, CommandE
     for entry in entries {
         let (path, kind) = (entry.path(), entry.file_type().map_err(fail)?);
         if kind.is_dir() {
-            files.extend(if recursive { manifest_files(&path, true)? } else { Vec::new() });
+            if recursive {
+                files.extend(manifest_files(&path, recursive)?);
+            }
         } else if is_manifest(&path) && !path.is_dir() {
             files.push(path);
         }
