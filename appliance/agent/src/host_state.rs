@@ -80,6 +80,7 @@ impl LocalHost<'_> {
 
         // The endpoint of an older `protect` can leave containers, virtual machines and pods open. These gaps are reported only after all
         // members are upgraded: before that, `protect` cannot close them, and an older member would take them for worse gaps.
+        // `why_below` finds no reason if the cluster has reached the level.
         if let Some(endpoint) = self.older_endpoint()
             && let Ok(None) = feature_level::why_below(self.reader, feature_level::INTERFACES, "protect")
             && let Ok(Some(network)) = host_network::read(self.reader, self.name)
@@ -87,12 +88,8 @@ impl LocalHost<'_> {
             coverage.add_guests(&endpoint, &network);
 
             let level = feature_level::of_cluster(self.reader).unwrap_or_default();
-            coverage.add_pods(
-                &endpoint,
-                &network,
-                self.open_prefixes(),
-                level >= feature_level::FILTERED_PODS,
-            );
+            let can_filter_pods = level >= feature_level::FILTERED_PODS;
+            coverage.add_pods(&endpoint, &network, self.open_prefixes(), can_filter_pods);
         }
         coverage
     }
@@ -150,6 +147,7 @@ impl LocalHost<'_> {
         let node = objects.remove(&node).unwrap_or_else(|| self.find(&node));
         let labels = node.map(|node| node.meta().labels.clone()).unwrap_or_default();
 
+        // Add the stored configurations that the trial neither replaces nor deletes.
         let (_, records) =
             self.reader.list(&Key::from(ResourceKey::prefix(Kind::FelixConfiguration, None))).ok()?;
         for record in records {

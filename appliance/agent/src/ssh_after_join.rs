@@ -77,6 +77,7 @@ impl Search {
 
             // Only a join writes the record of a name, so its revision is that of the join.
             let join = store.get_local::<MemberId>(&records::name_key(&member.name))?;
+            // Keep a host whose settings are as this task has last seen them, or as its join has written them. Skip any other.
             let searched = match earlier.remove(&member.name) {
                 Some(host) if host.settings.revision == settings.revision => host.searched,
                 _ if join.is_some_and(|join| join.revision == settings.revision) => BTreeSet::new(),
@@ -120,6 +121,7 @@ impl Search {
 }
 
 impl NewHost {
+    /// Adds the SSH ports in the reply to the settings of the host, and remembers which listeners this search has covered.
     async fn add_ports(&mut self, registry: &Registry, reply: &ServicesReply) -> Result<(), ApiError> {
         let listening = listening(reply);
 

@@ -53,7 +53,8 @@ pub async fn run(mut local: LocalConnections) {
         // Wait until the kernel enforces these changes. Before that, a blocked client could connect again.
         let needed = events.iter().filter_map(|event| Some(event.after.as_ref()?.mod_revision.0)).max();
         let is_enforced = |report: &NodeReportStatus| {
-            Some(report.revision) >= needed && report.state == EnforcementState::Enforcing
+            needed.is_none_or(|needed| report.revision >= needed)
+                && report.state == EnforcementState::Enforcing
         };
         if local.report.wait_for(is_enforced).await.is_err() {
             return;
@@ -78,10 +79,11 @@ fn end_connections(local: &LocalConnections, sets: Vec<Key>) -> io::Result<usize
 
     let mut nets = Vec::new();
     for set in sets.iter().filter_map(|key| stored::with_block_label(key, &reader.get(key).ok()??.value)) {
-        let block =
-            set.block().filter(|block| Time::of(&block.metadata.annotations).is_none_or(|end| now < end));
-        let block = block.filter(|block| applies_to(&block.metadata, &local.node_name));
-        nets.extend(block.into_iter().flat_map(|block| &block.spec.nets).filter_map(|net| parse_net(net)));
+        let Some(block) = set.block() else { continue };
+        let is_in_force = Time::of(&block.metadata.annotations).is_none_or(|end| now < end);
+        if is_in_force && applies_to(&block.metadata, &local.node_name) {
+            nets.extend(block.spec.nets.iter().filter_map(|net| parse_net(net)));
+        }
     }
     if nets.is_empty() {
         return Ok(0);

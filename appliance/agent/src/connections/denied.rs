@@ -56,10 +56,13 @@ pub fn search(
     let mut counts = BTreeMap::new();
     let mut flows = BTreeSet::new();
     for connection in connections.into_iter().take_while(|_| may_continue()) {
-        let denied = denied_flow(&host, &mut kernel, &network, dns, &connection);
-        let Ok(Some(flow)) = denied else {
-            found.problem = denied.err().or(found.problem);
-            continue;
+        let flow = match denied_flow(&host, &mut kernel, &network, dns, &connection) {
+            Ok(Some(flow)) => flow,
+            Ok(None) => continue,
+            Err(problem) => {
+                found.problem = Some(problem);
+                continue;
+            }
         };
 
         let Connection { client, server, final_server, .. } = connection;
@@ -72,7 +75,10 @@ pub fn search(
             continue;
         }
 
-        found.count += usize::from(!(ends_them && is_yours));
+        let is_spared = ends_them && is_yours;
+        if !is_spared {
+            found.count += 1;
+        }
         *counts.entry((client.ip(), connection.message().server(server.ip()), is_yours)).or_default() += 1;
         flows.insert(OpenFlow { is_yours, ..flow });
     }

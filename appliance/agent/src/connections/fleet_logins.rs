@@ -3,6 +3,8 @@
 //! For the SSH server and the VPN server of each member, `ways_in` lists the *ways* on which the operator may reach it, such as directly or
 //! through a port forward of a gateway. If one of the most likely ways works before the change and not after it, that is a [`Loss`].
 //!
+//! The *outer* address is the one from which the operator sends the packets that carry their tunnel.
+//!
 //! No host is asked, so that a silent one delays no command. The addresses and routes are those that the hosts have stored in the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -118,11 +120,11 @@ impl<'a> Fleet<'a> {
             }
 
             // A restricted host is trusted only with the address from which it connects. Its other claims can only add a warning.
-            let is_reachable = |address: &IpAddr| address.is_ipv4() == client.address.is_ipv4();
-            if !addresses.iter().any(is_reachable)
+            let has_client_family = |address: &IpAddr| address.is_ipv4() == client.address.is_ipv4();
+            if !addresses.iter().any(has_client_family)
                 && let Some(network) = self.before.network(host)
             {
-                addresses.extend(network.links().map(|(_, net)| net.addr()).filter(is_reachable));
+                addresses.extend(network.links().map(|(_, net)| net.addr()).filter(has_client_family));
             }
 
             let mut server = Server { host: Some(host), addresses, protocol: TCP, ports: BTreeSet::new() };
@@ -151,8 +153,10 @@ impl<'a> Fleet<'a> {
         server.ports.extend(usual_ports);
         let outer = Client::at(self.outer_address(client, host));
 
-        let unused = Server { ports: [DISCARD_PORT].into(), ..server.clone() };
-        if self.is_vpn_gateway(host, client, session_address) || self.used_ways(&outer, &unused)?.is_empty() {
+        // If no way leads to the discard port, a VPN port can only be open because a rule admits it in particular.
+        let discard = Server { ports: [DISCARD_PORT].into(), ..server.clone() };
+        if self.is_vpn_gateway(host, client, session_address) || self.used_ways(&outer, &discard)?.is_empty()
+        {
             self.check(&outer, &server, Some(tunnel), ThisHost::Unchecked)?;
         }
         Ok(())
@@ -203,11 +207,12 @@ impl<'a> Fleet<'a> {
             let packet = &delivery.connection.request.packet;
             let is_like_session = server.has(*dialed)
                 || (server.has(packet.destination) && packet.source.ip() == client.address);
-            let is_known =
+            let is_judged_by_login =
                 this_host == ThisHost::Checked && delivery.host == self.this_host && is_like_session;
 
-            if !is_known && !attempts.iter().any(|(_, delivery)| arrives(delivery, server)) {
+            if !is_judged_by_login && !attempts.iter().any(|(_, delivery)| arrives(delivery, server)) {
                 let cause = self.cause(*dialed, delivery, server);
+                // Only `Gateway::forwards` gives this rank to a way from another address: a sample for a hidden client.
                 let is_hidden = way.rank == Rank::SameLink && way.from != Peer::Address(client.address);
                 self.losses.push(Loss {
                     host: server.host,

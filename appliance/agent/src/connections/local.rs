@@ -80,7 +80,10 @@ impl LocalConnections {
         let changes = match &search.purpose {
             Purpose::Preview { objects, delete } => changes::of_request(objects, delete)
                 .map_err(|error| format!("cannot read the change: {error}"))?,
-            Purpose::Sever => self.wait_enforced(&search).await.map(|()| Changes::new())?,
+            Purpose::Sever => {
+                self.wait_enforced(&search).await?;
+                Changes::new()
+            }
         };
 
         // A search without a change is about the stored policy, whatever is on trial.
@@ -101,8 +104,8 @@ impl LocalConnections {
             // If the policy has changed again since the question, another user may be in the middle of a change. Severing under that policy
             // could end connections that are meant to stay.
             let later = search.revision.saturating_add(1)..=stored.revision.0;
-            if matches!(search.purpose, Purpose::Sever)
-                && self.last_change(later, |key| object_key(key).is_some()).is_some()
+            let is_policy_object = |key: &Key| object_key(key).is_some();
+            if matches!(search.purpose, Purpose::Sever) && self.last_change(later, is_policy_object).is_some()
             {
                 return Err("has ended nothing, because the policy has changed again".to_owned());
             }
@@ -142,6 +145,7 @@ impl LocalConnections {
         let mut report = self.report.clone();
         let mut needed = revision;
 
+        // The block yields `None` if one of its steps fails. It also sets `needed` to the revision that the error names.
         let reached = async {
             self.registry.wait_until_fresh(Freshness::NotOlderThan(revision)).await.ok()?;
 

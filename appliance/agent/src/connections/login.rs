@@ -167,7 +167,7 @@ impl LoginHost {
 
     /// Checks the operator's tunnels and logins across the cluster. `fleet` collects the losses.
     fn check_fleet<'a>(&'a self, fleet: &mut Fleet<'a>, access: &'a Access) -> Result<(), Incomplete> {
-        // Of several peers, it is not known which one is the operator.
+        // `outer` is the operator's address outside of their tunnel. With several peers it is unknown, and no tunnel is checked.
         let peers = BTreeSet::from_iter(access.tunnels.iter().filter_map(|opening| opening.peer));
         let outer = if peers.len() == 1 { peers.first().copied() } else { None };
 
@@ -198,7 +198,8 @@ impl LoginHost {
 
     /// The member that has the address of this server.
     fn host_of<'a>(&'a self, fleet: &Fleet<'a>, server: SocketAddr) -> Option<&'a str> {
-        if self.owner(server.ip()).is_some() { Some(&self.name) } else { fleet.owner(server.ip()) }
+        let is_this_host = self.interface_with(server.ip()).is_some();
+        if is_this_host { Some(&self.name) } else { fleet.owner(server.ip()) }
     }
 
     /// The addresses in the packets that the check can have evaluated.
@@ -247,6 +248,7 @@ impl LoginHost {
         mut protected: BTreeMap<String, String>,
         paths: &[Path],
     ) -> Policy<'a> {
+        // An interface on the paths that has no endpoint in the kernel gets the one that the policy has for it or for a related name.
         let mut names = BTreeSet::new();
         for path in paths {
             names.extend(path.interface(InterfaceSide::Arriving).or(path.interface(InterfaceSide::Leaving)));
@@ -275,6 +277,7 @@ impl LoginHost {
         after: &Policy<'_>,
         openings: &[Opening],
     ) -> Vec<Message> {
+        // For each tunnel: the cause of its first denied packet, and all denied packets as text.
         let mut closed: BTreeMap<&str, (Message, BTreeSet<String>)> = BTreeMap::new();
         for opening in openings {
             let mut packet = opening.packet.clone();
@@ -305,11 +308,11 @@ impl LoginHost {
     /// The first packet of a login. `None` if the session is on another host.
     fn packet(&self, login: &Login, access: &Access) -> Option<Packet> {
         let client = SocketAddr::new(client_of(login), CLIENT_PORT);
-        let server_interface = self.owner(login.to.ip())?;
+        let server_interface = self.interface_with(login.to.ip())?;
 
         // A forward can lead to an address of another interface than the one at which the packet arrives.
         let dialed = access.dialed.get(login).copied().unwrap_or(login.to);
-        let owner = self.owner(dialed.ip()).unwrap_or(server_interface);
+        let owner = self.interface_with(dialed.ip()).unwrap_or(server_interface);
         let path = Path::In { from: self.arriving(&Login { to: dialed, ..*login }, owner).to_owned() };
 
         let mut packet = Packet::new(path, TCP, client, dialed);
@@ -319,13 +322,14 @@ impl LoginHost {
     }
 
     /// The interface with this address.
-    fn owner(&self, address: IpAddr) -> Option<&str> {
+    fn interface_with(&self, address: IpAddr) -> Option<&str> {
         let (name, _) =
             self.interfaces.iter().find(|(_, interface)| interface.addresses.contains(&address))?;
         Some(name)
     }
 
-    /// The interface at which a login arrives. A client in a VPN can connect to an address of another interface, its `owner`.
+    /// The interface at which a login arrives. `owner` is the interface that has the server's address. The two can differ, for example for
+    /// a client in a VPN.
     fn arriving<'a>(&'a self, login: &Login, owner: &'a str) -> &'a str {
         let Some(client) = login.from else { return owner };
         let possible = self.network.possible_arrivals(client, login.to.ip());

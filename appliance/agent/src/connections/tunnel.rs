@@ -121,7 +121,7 @@ impl Tunnel {
     fn openings_of_flow(&self, flow: &Connection, network: &HostNetwork) -> Vec<Opening> {
         let Connection { client, server, final_server, .. } = *flow;
         let protocol = flow.message().protocol;
-        let is_between = |own: SocketAddr, other: SocketAddr| {
+        let is_tunnel_flow = |own: SocketAddr, other: SocketAddr| {
             self.outer.ports.contains(&(protocol, own.port()))
                 && self.outer.peer.is_none_or(|peer| peer.ip() == other.ip())
                 && network.interface_with(own.ip()).is_some_and(|owner| owner != self.name)
@@ -129,11 +129,13 @@ impl Tunnel {
         };
 
         let mut openings = Vec::new();
-        if is_between(final_server, client) {
+        if is_tunnel_flow(final_server, client) {
+            // The peer has opened the flow.
             let mut opening = self.incoming(network, protocol, client, server);
             opening.packet.translated_to = (final_server != server).then_some(final_server);
             openings.push(opening);
-        } else if is_between(client, final_server) {
+        } else if is_tunnel_flow(client, final_server) {
+            // This host has opened the flow.
             openings.push(self.outgoing(network, protocol, client, final_server));
             if protocol != TCP {
                 openings.push(Opening {

@@ -115,11 +115,10 @@ impl<'a> Ways<'a> {
         };
         let mut ways = vec![direct(direct_rank(network, client, server), client.address)];
 
-        let mut outside = Vec::new();
-        if !is_public(client.address) && !network.is_some_and(|network| network.has_own_route(client.address))
-        {
-            outside = self.outside_addresses(client, server);
-        }
+        // A server without a route to the operator's private address sees another address, such as that of their site's NAT.
+        let sees_client_address =
+            is_public(client.address) || network.is_some_and(|network| network.has_own_route(client.address));
+        let outside = if sees_client_address { Vec::new() } else { self.outside_addresses(client, server) };
         ways.extend(outside.iter().map(|source| direct(Rank::Outside, *source)));
 
         for gateway in &self.gateways {
@@ -143,12 +142,11 @@ impl<'a> Ways<'a> {
         }
         let (Some(Peer::Node(own)), Some(host)) = (&client.jump_host, server.host) else { return Vec::new() };
 
-        match self.policy.visibility(own) {
-            site @ Visibility::Translated(_) if !site.is_known_to(&self.policy.visibility(host)) => {
-                site.addresses()
-            }
-            _ => Vec::new(),
-        }
+        // Without a tunnel, the operator is assumed to be behind the same NAT as the host of their session.
+        let site = self.policy.visibility(own);
+        let is_behind_nat = matches!(site, Visibility::Translated(_));
+        let is_seen_translated = is_behind_nat && !site.is_known_to(&self.policy.visibility(host));
+        if is_seen_translated { site.addresses() } else { Vec::new() }
     }
 }
 
@@ -178,7 +176,13 @@ impl<'a> Gateway<'a> {
     }
 
     /// The ways through the port forwards and published ports of this gateway: one for each address and port that can lead to the server.
-    /// It is not known which of them the operator dials.
+    /// It is not known which of them the operator dials. For the gateway 203.0.113.1 and the server 10.0.0.5:22, there are three cases:
+    ///
+    /// ```text
+    /// published port          203.0.113.1:2222 -> 10.0.0.5:22                    by a DNAT rule of another program
+    /// own forward             203.0.113.1:2222 -> 10.0.0.5:22                    by our NAT
+    /// forward, then redirect  203.0.113.1:2222 -> 10.0.0.5:2200 -> 10.0.0.5:22   by our NAT on both hosts
+    /// ```
     fn forwards(
         &self,
         client: IpAddr,
@@ -187,9 +191,11 @@ impl<'a> Gateway<'a> {
     ) -> Vec<Way<'a>> {
         let is_server = server.host == Some(self.host);
         let rank = if is_server { Rank::Redirect } else { Rank::Gateway };
+        // A rule without a target address leads to the gateway itself.
         let is_target =
             |target: Option<IpAddr>| target.map_or(is_server, |to| server.addresses.contains(&to));
 
+        // Published ports.
         let mut ways = Vec::new();
         for published in self.published.iter().filter(|published| is_target(published.target)) {
             if published.protocol == server.protocol && server.ports.contains(&published.target_port) {
@@ -197,11 +203,14 @@ impl<'a> Gateway<'a> {
             }
         }
 
-        // The server can redirect the connection once more, from any of its addresses.
-        let redirecting = server_network.filter(|_| !is_server);
-        let redirects = redirecting.iter().flat_map(|network| &network.own_nat).filter_map(Nat::forward);
-        let redirected = BTreeSet::from_iter(redirects.flat_map(|redirect| redirect.ports_to(&server.ports)));
+        // A server on another host can redirect the connection once more, from any of its addresses. `entry_ports` are the ports that it
+        // redirects to its service: 2200 in the example.
+        let next_host = if is_server { None } else { server_network };
+        let redirects = next_host.iter().flat_map(|network| &network.own_nat).filter_map(Nat::forward);
+        let entry_ports =
+            BTreeSet::from_iter(redirects.flat_map(|redirect| redirect.ports_to(&server.ports)));
 
+        // Own forwards, to the service itself or to one of the entry ports.
         for nat in &self.network.own_nat {
             let Some(forward) = nat.forward().filter(|forward| forward.protocols.contains(&server.protocol))
             else {
@@ -209,12 +218,17 @@ impl<'a> Gateway<'a> {
             };
             let mut ports =
                 if is_target(forward.address) { forward.ports_to(&server.ports) } else { BTreeSet::new() };
-            if redirecting.zip(forward.address).is_some_and(|(network, to)| network.is_own(to)) {
-                ports.extend(forward.ports_to(&redirected));
+            if let Some(network) = next_host
+                && let Some(to) = forward.address
+                && network.is_own(to)
+            {
+                ports.extend(forward.ports_to(&entry_ports));
             }
 
             for port in ports {
                 ways.extend(self.ways_at(rank, client, forward.public, port));
+                // If the client is an address of this gateway, this forward may have hidden the operator behind it. The ways of the
+                // hidden clients get the best rank, so that the direct way from the gateway's address does not displace them.
                 for hidden in self.hidden_clients(nat, forward, client) {
                     ways.extend(self.ways_at(Rank::SameLink, hidden, forward.public, port));
                 }
@@ -239,9 +253,11 @@ impl<'a> Gateway<'a> {
         facing(Some(self.network), &addresses, client).into_iter().map(way).collect()
     }
 
-    /// Sample addresses for an operator whose real address is unknown, because a forward has replaced it with `seen`, an address of this
-    /// gateway. The operator can be in any network that the forward admits. The samples are the first and the last address of each network,
-    /// because a change that narrows the network excludes at least one of them.
+    /// Sample addresses for an operator whose real address is unknown, because a forward has replaced it. `seen` is the source address that
+    /// the server sees. The result is empty unless that is an address of this gateway.
+    ///
+    /// The operator can be in any network that the forward admits. The samples are the first and the last address of each network, because
+    /// a change that narrows the network excludes at least one of them.
     fn hidden_clients(&self, nat: &Nat, forward: &PortForward, seen: IpAddr) -> BTreeSet<IpAddr> {
         let Some(leaving) = self.network.interface_with(seen) else { return BTreeSet::new() };
 
@@ -287,12 +303,12 @@ impl Server<'_> {
 /// The rank of the way without a gateway. `network` is that of the server.
 fn direct_rank(network: Option<&HostNetwork>, client: &Client, server: &Server<'_>) -> Rank {
     let addresses = facing(None, &server.addresses, client.address);
-    let is_private = client.uses_internet && !addresses.into_iter().any(is_public);
+    let is_private_server_for_internet_client = client.uses_internet && !addresses.into_iter().any(is_public);
 
     match network {
         Some(network) if network.link_with(client.address).is_some() => Rank::SameLink,
         Some(network) if network.interface_to(client.address).is_none() => Rank::Unrouted,
-        _ if is_private => Rank::Unrouted,
+        _ if is_private_server_for_internet_client => Rank::Unrouted,
         _ => Rank::Routed,
     }
 }

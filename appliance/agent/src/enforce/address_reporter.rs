@@ -109,11 +109,8 @@ async fn follow(
 /// Waits until an endpoint applies to other interfaces than in `known`.
 async fn until_interfaces_change(enforced: &mut watch::Receiver<NodeReportStatus>, known: &[EndpointReport]) {
     let differs = |status: &NodeReportStatus| {
-        !status
-            .endpoints
-            .iter()
-            .map(|endpoint| &endpoint.interfaces)
-            .eq(known.iter().map(|endpoint| &endpoint.interfaces))
+        let current = status.endpoints.iter().map(|endpoint| &endpoint.interfaces);
+        current.ne(known.iter().map(|endpoint| &endpoint.interfaces))
     };
     if enforced.wait_for(differs).await.is_err() {
         std::future::pending().await
@@ -125,29 +122,29 @@ async fn report(
     cluster: &ClusterHandle,
     mut wanted: impl FnMut(&Reader) -> Result<InterfaceAddresses, Fatal>,
 ) -> Result<(), RecordStoreError> {
-    if change(cluster, &mut wanted)?.is_none() {
+    if needed_write(cluster, &mut wanted)?.is_none() {
         return Ok(());
     }
     // This node may not have received the newest endpoints yet.
     cluster.records.catch_up().await?;
-    let Some(write) = change(cluster, &mut wanted)? else { return Ok(()) };
+    let Some(write) = needed_write(cluster, &mut wanted)? else { return Ok(()) };
     cluster.write_report(REASON, write).await?;
 
     // A member that still takes this host for a restricted one stores only some of the addresses, and reports no error.
-    match change(cluster, &mut wanted)? {
+    match needed_write(cluster, &mut wanted)? {
         Some(_) => Err(RecordStoreError::Refused("the cluster has stored other addresses".to_owned())),
         None => Ok(()),
     }
 }
 
 /// The operation that brings the record of this host up to date. `None` if it is.
-fn change(
+fn needed_write(
     cluster: &ClusterHandle,
     mut wanted: impl FnMut(&Reader) -> Result<InterfaceAddresses, Fatal>,
 ) -> Result<Option<Op>, RecordStoreError> {
     let key = reported_addresses::key(&cluster.node_name);
     let interfaces = match (wanted(cluster.records.reader())?, cluster.own_record()?) {
-        // A member records the address a moment after the connection begins.
+        // `seen` has the addresses from which the members see this host connect. They record one a moment after the connection begins.
         (_, Some(own)) if own.restricted && own.seen.is_empty() => return Ok(None),
         (wanted, Some(own)) if own.restricted => wanted.only(&own.seen),
         (wanted, _) => wanted,

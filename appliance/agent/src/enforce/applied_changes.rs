@@ -121,7 +121,8 @@ impl AppliedChanges {
             return Ok(true);
         }
 
-        // The history is too short to tell whether somebody has unprotected this host, so the host stays closed.
+        // The history may have forgotten the last edit. If the endpoint of this host is gone too, nothing proves that somebody has
+        // unprotected the host on purpose. The changes then count as missing, so the host stays closed.
         let is_forgotten = match self.edits.back() {
             Some(last) => last.revision < history.oldest()?.0,
             None => false,
@@ -131,6 +132,7 @@ impl AppliedChanges {
 
     /// Whether the history has something else in the place of one of the last `count` changes of each list.
     pub(super) fn contradict(&self, history: &impl ClusterHistory, count: usize) -> Result<bool, Fatal> {
+        // The history keeps each edit from its oldest revision on, so a gap there is a contradiction. It may forget a refresh at any time.
         for (list, is_retained) in [(&self.edits, true), (&self.refreshes, false)] {
             let reached = list.iter().rev().filter(|change| change.revision <= history.newest().0);
             for change in reached.take(count) {

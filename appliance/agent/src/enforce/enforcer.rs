@@ -172,6 +172,7 @@ impl Enforcer {
             tracing::info!("nft is {version}");
             for (feature, _) in kernel_features(settings.nft).into_iter().filter(|(_, is_there)| !is_there) {
                 missing.push(feature);
+                // `needed_by` names what an optional feature is for. A feature without it is required.
                 match feature.needed_by {
                     None => return Err(EnforcerError::Kernel(feature.problem())),
                     Some(_) => tracing::warn!("{}", feature.problem()),
@@ -224,7 +225,8 @@ impl Enforcer {
         }
 
         let mut endpoints: Vec<String> = filtered.into_iter().collect();
-        if let Some(more) = endpoints.len().checked_sub(LISTED_ENDPOINTS_MAX).filter(|more| *more > 0) {
+        if endpoints.len() > LISTED_ENDPOINTS_MAX {
+            let more = endpoints.len() - LISTED_ENDPOINTS_MAX;
             endpoints.truncate(LISTED_ENDPOINTS_MAX);
             endpoints.push(format!("{more} more"));
         }
@@ -400,6 +402,7 @@ fn start_tasks(
 
     let shutdown = CancellationToken::new();
     let traffic = context.settings.traffic;
+    let records_traffic = traffic.bytes > 0;
     let options = Options {
         nft: context.settings.nft.to_owned(),
         state_dir: Some(context.data_dir.join(layout::DATAPLANE)),
@@ -407,8 +410,8 @@ fn start_tasks(
         always_open: context.always_open.clone(),
         local_rules: registry.local_rules().subscribe(),
         labels: context.kernel.labels,
-        samples: context.kernel.samples && traffic.bytes > 0,
-        first_packets: (traffic.foreign_drops && traffic.bytes > 0).then_some(first_packets),
+        samples: context.kernel.samples && records_traffic,
+        first_packets: (traffic.foreign_drops && records_traffic).then_some(first_packets),
         drop_queries,
         rule_names,
         dns_names: context.dns.clone(),

@@ -57,6 +57,7 @@ impl GuardRecorder {
             }
             was_failing = written.is_err();
             if was_failing && !shutdown.is_cancelled() {
+                // Repeat the write after the pause, even if no further change arrives.
                 changes.mark_changed();
             }
 
@@ -133,7 +134,8 @@ impl GuardRecorder {
         let policy = PolicyCopy::of_store(&self.node_name, &self.store.reader, &self.bans)?;
 
         // A snapshot from the leader can have replaced the store since the guard has checked it.
-        if !applied.are_missing(&self.store, true)? {
+        let is_current = true;
+        if !applied.are_missing(&self.store, is_current)? {
             folder.write_policy(applied, policy)?;
         }
         Ok(())

@@ -145,6 +145,7 @@ impl HistoryGuard {
     /// Whether a person has agreed that the store replaces the rules, with a flag of `join` or of `reset`, or with `cluster resume`.
     pub(crate) fn has_consent(&self) -> Result<bool, Fatal> {
         let applied = self.applied.borrow().clone();
+        // The consent of a join counts only until this host has enforced rules as the new member.
         if applied.member != Some(self.member) && consent::is_given(&self.data_dir, self.member) {
             return Ok(true);
         }
@@ -152,6 +153,7 @@ impl HistoryGuard {
             return Ok(true);
         }
 
+        // `cluster resume` writes the time of the host's last change into its member record, and so agrees only to this hold.
         let record = self.store.read::<MemberRecord>(&records::member_key(self.member))?;
         Ok(applied.is_lost && record.and_then(|record| record.resumed) == Some(applied.last_time()))
     }
@@ -167,7 +169,7 @@ impl HistoryGuard {
 
     /// Forgets what this host has enforced, so that the next list begins a new history.
     fn accept_store(&self) {
-        // The recorder is not told yet. After a crash, the files must still describe the rules in the kernel.
+        // The closure returns false, so the recorder is not told yet. After a crash, the files must still describe the rules in the kernel.
         self.applied.send_if_modified(|applied| {
             let durable_changes = applied.durable_changes;
             *applied = AppliedChanges::new(&self.cluster_id);
@@ -218,7 +220,8 @@ impl HistoryGuard {
     /// Whether the history contradicts the last enforced changes. The syncer asks before it passes events on, because a snapshot from the
     /// leader can replace the history at any time.
     pub(crate) fn is_history_replaced(&self) -> Result<bool, Fatal> {
-        self.applied.borrow().contradict(&self.store, 1)
+        let changes_per_list = 1;
+        self.applied.borrow().contradict(&self.store, changes_per_list)
     }
 
     /// Records that the list at `revision` is passed on. The list has the effect of changes for which no event arrives, so these are read
@@ -232,7 +235,8 @@ impl HistoryGuard {
         let recorded = self.applied.borrow().last_revision();
         let changes = self.store.changes_of_list(revision, recorded, self.endpoints.keys())?;
 
-        self.record(self.with_changes(changes), false);
+        let can_wait = false;
+        self.record(self.with_changes(changes), can_wait);
         Ok(())
     }
 
@@ -320,7 +324,8 @@ impl HistoryGuard {
                 applied.protection = self.protection_in_kernel().await;
             }
             applied.is_lost = true;
-            self.record(applied.clone(), false);
+            let can_wait = false;
+            self.record(applied.clone(), can_wait);
         }
 
         // The protection keeps its labels only in a related or empty cluster. Elsewhere they could give this host access to the ports of
@@ -354,7 +359,9 @@ impl HistoryGuard {
     /// The record of this host with these further changes, and with its present protection.
     fn with_changes(&self, changes: Vec<(Class, Change)>) -> AppliedChanges {
         let mut applied = self.applied.borrow().clone();
-        changes.into_iter().for_each(|(class, change)| applied.add(class, change));
+        for (class, change) in changes {
+            applied.add(class, change);
+        }
 
         applied.member = Some(self.member);
         applied.node.clone_from(&self.node_name);
@@ -362,7 +369,8 @@ impl HistoryGuard {
         applied
     }
 
-    /// Makes `applied` the current record, and passes it to the task that writes the files.
+    /// Makes `applied` the current record, and passes it to the task that writes the files. With `can_wait`, the new changes alone cause no
+    /// write to the disk.
     fn record(&self, mut applied: AppliedChanges, can_wait: bool) {
         let earlier = self.applied.borrow().clone();
         applied.durable_changes = earlier.durable_changes + u64::from(!can_wait);

@@ -102,6 +102,7 @@ impl LostPolicies {
         files::write(&path, &content)
     }
 
+    /// The names of the copies: for each, the time of its last change.
     fn times(&self) -> BTreeSet<u64> {
         let entries = fs::read_dir(&self.folder).into_iter().flatten().flatten();
 
@@ -198,13 +199,11 @@ impl LossReporter {
             // Of the stored bans, only those that have returned count as a loss.
             let returned = BTreeSet::from_iter(copy.bans.iter().map(|ban| ban.net));
             let bans = Vec::from_iter(stored.bans.iter().filter(|ban| returned.contains(&ban.net)).copied());
-            let narrower = PolicyOfHost { bans: &bans, ..stored.of_host(&current) };
-            allowed.extend(openings(
-                narrower,
-                PolicyOfHost { bans: &[], ..copy.of_host(&earlier) },
-                &network,
-                now,
-            ));
+            let present = PolicyOfHost { bans: &bans, ..stored.of_host(&current) };
+            let former = PolicyOfHost { bans: &[], ..copy.of_host(&earlier) };
+
+            // The lost access is what a step back from the present policy to the former one would open.
+            allowed.extend(openings(present, former, &network, now));
 
             // Name the rules that the store lacks.
             let policies = [Kind::GlobalNetworkPolicy, Kind::NatPolicy].map(|kind| earlier.of_kind(kind));

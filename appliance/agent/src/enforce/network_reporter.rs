@@ -78,8 +78,9 @@ pub async fn run(
         // If no report is needed, the empty network deletes the record.
         let mut network = Ok(HostNetwork::default());
         if is_needed {
-            let Ok(read) = spawn_blocking(move || (read(&mut reader), reader)).await else { return };
-            (network, reader) = read;
+            // The reader moves to the blocking thread and back, so that it stays open.
+            let Ok(returned) = spawn_blocking(move || (read(&mut reader), reader)).await else { return };
+            (network, reader) = returned;
         }
 
         match network {
@@ -149,7 +150,8 @@ impl Reporter {
         // ever from the written one, and repeating the write soon would not help.
         let is_written = *record == self.written && record.rules.len() == stored.rules.len();
 
-        if (record.rules != stored.rules && !is_written) || record.interfaces != stored.interfaces {
+        let has_new_nat_rules = record.rules != stored.rules && !is_written;
+        if has_new_nat_rules || record.interfaces != stored.interfaces {
             self.writes.pause().min(NAT_INTERVAL)
         } else if record.network.is_some() && is_written {
             NETWORK_INTERVAL
@@ -166,10 +168,12 @@ impl WriteLimit {
         WriteLimit { last: now, credit: NETWORK_INTERVAL * BURST }
     }
 
+    /// The time after the last write until the bucket has enough for the next one.
     fn pause(&self) -> Duration {
         NETWORK_INTERVAL.saturating_sub(self.credit)
     }
 
+    /// Refills the bucket for the time since the last write, and takes the cost of one write from it.
     fn count(&mut self, now: Instant) {
         let saved = (self.credit + (now - self.last)).min(NETWORK_INTERVAL * BURST);
         self.credit = saved.saturating_sub(NETWORK_INTERVAL);

@@ -208,11 +208,12 @@ pub(super) fn list(
     on_ban: impl FnMut(&str, Ban),
 ) -> Result<(Revision, Vec<Record>), Fatal> {
     let prefixes = stored::enforced_prefixes();
-    let (revision, mut records) =
-        reader.list_again(&prefixes, |key| !bans::records::has_owner(key), |_| None)?;
+    let cannot_be_ban = |key: &Key| !bans::records::has_owner(key);
+    let (revision, mut records) = reader.list_again(&prefixes, cannot_be_ban, |_| None)?;
     records.extend(reader.list(&Key::from(ADDRESSES))?.1);
 
-    // Commands need the index of the bans too. Taking the bans from it avoids a second read of all their records.
+    // Commands need the index of the bans too. Taking the bans from it avoids a second read of all their records. The index
+    // returns the keys of the records that it has not passed on as bans.
     for key in index.list(reader, on_ban)?.iter() {
         records.extend(reader.get(key)?);
     }

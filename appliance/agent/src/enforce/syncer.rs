@@ -2,7 +2,9 @@
 //!
 //! The syncer lists all resources, reports that the dataplane is in sync, and then watches for changes. A watch that
 //! was closed continues where it ended. If that history is compacted, the syncer lists again, and reports as deleted
-//! what no longer exists. While the [`HistoryGuard`] refuses the store, the syncer passes nothing on.
+//! what no longer exists. While the [`HistoryGuard`] refuses the store, the syncer passes nothing on: it *holds*.
+//!
+//! The *handover* is the step after `join --keep-rules` in which the host writes its own rules into its new cluster.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -245,7 +247,8 @@ impl Syncer {
         off_runtime(|| self.guard.on_list(revision, &updates))?;
 
         let store = (self.raft.clone(), self.reader.clone());
-        if self.kept_bans.begin(self.is_current, store) && !self.pass_on(Input::KeepBans(true)).await? {
+        let keeps_bans = self.kept_bans.begin(self.is_current, store);
+        if keeps_bans && !self.pass_on(Input::KeepBans(true)).await? {
             return Ok(None);
         }
 
@@ -284,7 +287,9 @@ impl Syncer {
                 }
                 let listening = self.pass_on_events(&events, watcher.progress()).await?;
 
-                if events.iter().any(|event| event.after.is_none() && has_owner(&event.key)) {
+                let may_delete_ban =
+                    events.iter().any(|event| event.after.is_none() && has_owner(&event.key));
+                if may_delete_ban {
                     off_runtime(|| self.bans.refresh(&self.reader))?;
                 }
                 Ok(listening.then_some(State::Watching { watcher }))
@@ -295,14 +300,15 @@ impl Syncer {
 
     /// Passes on the events up to `revision`. Returns false if the dataplane has stopped.
     ///
-    /// A replica may not have written the timed bans at their end yet, so the dataplane gets these separately.
+    /// The last events can be timed bans, which a replica may not have written to its disk yet. The dataplane gets these separately.
     async fn pass_on_events(&mut self, events: &[Arc<Event>], revision: Revision) -> Result<bool, Fatal> {
         let is_replica = self.raft.status().is_replica;
         let (durable, bans) =
             events.split_at(if is_replica { start_of_timed_bans(events) } else { events.len() });
 
         if let Some(last) = durable.last() {
-            let updates = self.translate(durable, false)?;
+            let can_wait = false;
+            let updates = self.translate(durable, can_wait)?;
             let revision = if bans.is_empty() { revision.0 } else { last.revision.0 };
 
             // The objects of a confirmed trial have the same revision as its end.
@@ -315,11 +321,12 @@ impl Syncer {
             return Ok(true);
         }
 
-        let updates = self.translate(bans, true)?;
+        let can_wait = true;
+        let updates = self.translate(bans, can_wait)?;
         self.pass_on(Input::TimedBans { revision: revision.0, updates }).await
     }
 
-    /// Converts events, and tells the guard about them.
+    /// Converts events, and tells the guard about them. `can_wait` says that a power cut may lose them.
     fn translate(&mut self, events: &[Arc<Event>], can_wait: bool) -> Result<Vec<Update>, Fatal> {
         let updates = Vec::from_iter(events.iter().filter_map(|event| self.translator.on_event(event)));
 

@@ -94,6 +94,7 @@ impl<S: LocalStore> TrialEvents<S> {
 
     /// Lets a new trial wait until this node is up to date.
     fn on_start(&mut self, record: Option<&Record>) {
+        // After a start without a leader, all trials are skipped until the node has caught up. From then on, only the earlier ones are.
         if let Some(Ok(Some(revision))) = self.first_contact.try_join_next() {
             self.skip_until = revision;
         }
@@ -117,6 +118,8 @@ impl<S: LocalStore> TrialEvents<S> {
         if phase == Some(TrialPhase::Open) {
             return None;
         }
+
+        // The trial has ended. Forget it if it still waits, and report its end only if the dataplane has it.
         self.waiting.take_if(|waiting| waiting.trial.name == name);
         let (name, _) = self.running.take_if(|(running, _)| running == name)?;
         Some(match phase {

@@ -42,8 +42,10 @@ pub async fn read(inquiry: Inquiry, traffic: &Traffic) -> Option<HostFacts> {
     let permit = timeout(TIME_LIMIT, RUNNING.acquire()).await.ok()?.ok()?;
 
     let mut drops = Vec::new();
-    for client in clients.iter().filter(|_| wants_drops) {
-        drops.extend(last_drops(traffic, *client).await);
+    if wants_drops {
+        for client in &clients {
+            drops.extend(last_drops(traffic, *client).await);
+        }
     }
 
     let mut in_legacy_table = BTreeMap::new();
@@ -82,7 +84,7 @@ pub async fn read(inquiry: Inquiry, traffic: &Traffic) -> Option<HostFacts> {
 
         let read_listeners =
             || listeners::read(&host::interfaces().unwrap_or_default(), |port| ports.contains(&port)).ok();
-        let listeners = (!ports.is_empty()).then(read_listeners).flatten().map(Vec::from_iter);
+        let listeners = if ports.is_empty() { None } else { read_listeners().map(Vec::from_iter) };
         HostFacts { listeners, bans, rejected_routes, drops, ..HostFacts::default() }.bounded()
     };
     spawn_blocking(read).await.ok()

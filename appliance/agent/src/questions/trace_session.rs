@@ -41,7 +41,10 @@ pub async fn run(
     while !started.is_empty() && Instant::now() + test_clock::skipped("live-trace") < ends {
         sleep_until(ends.min(Instant::now() + READ_INTERVAL)).await;
         session.send(&started, TraceCommand::Read).await;
-        if duration.is_none() && session.hosts.iter().any(|host| !host.recording.packets.is_empty()) {
+
+        // Without a duration, the first packet ends the trace: at once if the verdict is clear, or else after a wait for the other hosts.
+        let has_packet = |host: &Host| !host.recording.packets.is_empty();
+        if duration.is_none() && session.hosts.iter().any(has_packet) {
             if verdict(&session.hosts).is_some() {
                 break;
             }
@@ -52,7 +55,7 @@ pub async fn run(
     session.send(&started, TraceCommand::Stop).await;
     let hosts = std::mem::take(&mut session.hosts);
 
-    // A host without a reply may still trace.
+    // The session has no hosts left, so its drop stops none. A host without a reply may still trace, and gets the command again.
     let failed = hosts.iter().filter(|host| host.error.is_some());
     session.stop_in_background(failed.map(|host| host.node.clone()).collect());
     hosts

@@ -6,6 +6,8 @@
 //! - [`ConnectionTracker::see`] sums up the connections by flow.
 //! - [`ConnectionTracker::decide`] finds the rule of each flow in the policy before the change.
 //! - [`ConnectionTracker::record`] writes the flows to the records. It asks the new policy about those that the earlier one denies.
+//!
+//! A connection is *answered* if its server has replied. A *stranger* is a public address that belongs to no member.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -97,7 +99,8 @@ impl ConnectionTracker {
         let is_new = !was_answered && self.ids.binary_search(&marked_id(id, false)).is_err();
         let is_newly_answered = is_answered && !was_answered;
         let is_open = is_open && is_answered;
-        if !is_new && !is_newly_answered && !is_open && !key.needs_no_answer() {
+        let is_worth_recording = is_new || is_newly_answered || is_open || key.needs_no_answer();
+        if !is_worth_recording {
             return;
         }
 
@@ -185,12 +188,14 @@ impl ConnectionTracker {
         } else if seen.counts.connections + seen.counts.answered > 0 {
             records.add_as(now, &row, &archived, seen.counts);
         } else if is_archived || is_one_way(key.protocol, key.port) {
+            // The flow has nothing new to count. Empty counts tell the archive that it is still in use.
             records.archive.add(now, &archived, Counts::default());
         }
 
         if seen.open > 0 {
             if let Some(rule) = decided.rule {
-                records.archive.matched(now, rule, 0);
+                let new_packets = 0;
+                records.archive.matched(now, rule, new_packets);
             }
             records.recent.open.insert(row, seen.open);
             self.open.insert(key, decided);

@@ -54,6 +54,7 @@ impl RuleCounters {
             // The values in the first listing were counted before this process started.
             let packets = if earlier.is_some() { count.packets } else { 0 };
             if count.is_total() {
+                // Without a rule, the packets go to the total of all denied ones.
                 records.recent.count(now, None, packets);
             } else if let Some(step) = step_of(count, names, earlier.as_ref()) {
                 has_passed |= !is_denied(count, &step);
@@ -97,8 +98,9 @@ impl RuleCounters {
     fn count_for_policy(&self, decision: &Decision, is_denied: bool, packets: u64) {
         let name = Decision { rule: None, ..decision.clone() }.to_string();
         self.packets.send_modify(|all| {
-            let is_known = all.len() < POLICIES_MAX || all.contains_key(&(name.clone(), is_denied));
-            *all.entry((if is_known { name } else { "other".to_owned() }, is_denied)).or_default() += packets;
+            let has_own_metric = all.len() < POLICIES_MAX || all.contains_key(&(name.clone(), is_denied));
+            let metric = if has_own_metric { name } else { "other".to_owned() };
+            *all.entry((metric, is_denied)).or_default() += packets;
         });
     }
 

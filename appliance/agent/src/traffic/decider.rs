@@ -155,8 +155,8 @@ impl Decider {
             self.evaluators = None;
 
             // A trial and the end of an observation give an endpoint other labels, so that any policy can select it.
-            self.own_policies = (self.in_force.trial.is_none() && !names.has_preview())
-                .then(|| OwnPolicies::of(&report, names));
+            let needs_all_policies = self.in_force.trial.is_some() || names.has_preview();
+            self.own_policies = if needs_all_policies { None } else { Some(OwnPolicies::of(&report, names)) };
             self.can_deny = names.has_rules();
             self.has_preview = names.has_preview();
             self.known.clear();
@@ -175,6 +175,7 @@ impl Decider {
         if let Some(earlier) = self.paths.refresh() {
             self.known.clear();
             self.predicted = None;
+            // The evaluators are dropped only if a fact that they were built from has changed.
             let (earlier, now) = (earlier.summary(), self.paths.network.summary());
             if earlier.links().ne(now.links())
                 || earlier.found_bridges() != now.found_bridges()
@@ -356,6 +357,9 @@ impl Decider {
 
         let packet =
             packets.iter().find(|packet| enforced.verdict(packet) == Verdict::Allow).unwrap_or(first);
+
+        // `now` is the result of the enforced policy, and `later` that of the preview. The preview names the decision if only it denies the
+        // packet, or if the packet passes because the endpoint is only observed.
         let now = enforced.evaluate(packet);
         let later = preview.as_ref().map(|preview| preview.evaluate(packet));
         let decision = match (Decision::of(Outcome::Allow, &now), later) {
@@ -364,7 +368,7 @@ impl Decider {
             (decision, Some(later)) if decision.is(Check::Observed) => Decision::of(Outcome::Allow, &later),
             (decision, _) => decision,
         };
-        let rule = rule(&now);
+        let rule = deciding_rule(&now);
         Some(Decided { direction, decision: self.decisions.share(decision), rule })
     }
 
@@ -462,6 +466,7 @@ impl Decider {
         host
     }
 
+    /// The part of the stored policy that the decider loads: the revision in the kernel, without the policies that this host does not need.
     fn scope(&self) -> HostScope {
         HostScope {
             revision: Revision(self.in_force.revision),
@@ -474,7 +479,7 @@ impl Decider {
 }
 
 /// The id of the rule that has decided.
-fn rule(evaluation: &Evaluation<'_>) -> Option<u32> {
+fn deciding_rule(evaluation: &Evaluation<'_>) -> Option<u32> {
     let stage = evaluation.decided_by()?;
     let step = stage.steps.last()?;
     let rule = step.rule.filter(|rule| rule.mismatch.is_none())?;

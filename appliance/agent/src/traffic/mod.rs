@@ -210,6 +210,7 @@ impl Traffic {
 
         let mut next = Instant::now();
         loop {
+            // Wait for first packets from the dataplane, for samples on the socket, for a new report, or until the next step is due.
             let mut received = Vec::new();
             tokio::select! {
                 1.. = first_packets.recv_many(&mut received, FIRST_PACKETS_MAX) => {}
@@ -246,9 +247,11 @@ impl Traffic {
         };
 
         let answer = timeout(TIME_LIMIT, answer).await;
-        answer
-            .unwrap_or_else(|_| Err("is too busy to answer".to_owned()))
-            .unwrap_or_else(TrafficReply::Problem)
+        match answer {
+            Ok(Ok(reply)) => reply,
+            Ok(Err(problem)) => TrafficReply::Problem(problem),
+            Err(_) => TrafficReply::Problem("is too busy to answer".to_owned()),
+        }
     }
 
     /// Saves the records, and closes the sockets for the next start.

@@ -2,6 +2,8 @@
 //!
 //! The counts are kept by minute and by [`Row`], which is a flow together with its decision. Each minute has its own limit, so a flood
 //! cannot remove the earlier minutes. A query sums up the minutes of each row.
+//!
+//! A *stranger* is a public address that belongs to no member. A *foreign* drop is one by the table of another program.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -184,10 +186,9 @@ impl Recent {
         // entry.
         let mut entries: Vec<(&Row, u32, Option<&Entry>)> = Vec::new();
         for minute in self.minutes.iter().filter(|minute| minute.number >= first) {
-            let current = self
-                .current
-                .iter()
-                .filter(|_| self.minutes.back().is_some_and(|last| last.number == minute.number));
+            // The rows of the last minute are still in `current`.
+            let is_last = self.minutes.back().is_some_and(|last| last.number == minute.number);
+            let current = self.current.iter().filter(|_| is_last);
             let rows = minute.rows.iter().map(|(row, entry)| (row, entry)).chain(current);
             entries.extend(rows.map(|(row, entry)| (row, minute.number, Some(entry))));
             traffic.denied += minute.denied;
@@ -200,6 +201,7 @@ impl Recent {
         entries.extend(self.open.keys().map(|row| (row, u32::MAX, None)));
         entries.sort_unstable_by(|one, other| (one.0, one.1).cmp(&(other.0, other.1)));
 
+        // Each chunk has the entries of one row, so `entries[0].0` is that row.
         let rows = || entries.chunk_by(|one, next| one.0 == next.0);
         let scans = Scans::find(rows().map(|entries| entries[0].0), known);
         let is_scan = |row: &Row| scans.has(row) && answered(row).is_none();
@@ -207,6 +209,8 @@ impl Recent {
         let lists_scans = filter.lists_scans()
             || wanted().filter(|entries| is_scan(entries[0].0)).count() <= SCANS_LISTED_MAX;
 
+        // The flows that are kept are ranked without a preference for those between hosts.
+        let is_between_hosts = |_: &Flow| false;
         let mut last_scanner = None;
         for entries in wanted() {
             let row = entries[0].0;
@@ -218,8 +222,10 @@ impl Recent {
 
             if flow.is_scan && !lists_scans {
                 traffic.scans.count += flow.count;
-                traffic.scans.addresses +=
-                    usize::from(last_scanner.replace(row.key.source) != Some(row.key.source));
+                if last_scanner != Some(row.key.source) {
+                    last_scanner = Some(row.key.source);
+                    traffic.scans.addresses += 1;
+                }
                 *traffic.scans.ports.entry(row.key.service()).or_default() += flow.count;
                 continue;
             }
@@ -230,10 +236,10 @@ impl Recent {
             }
             traffic.flows.push(flow);
             if traffic.flows.len() > 2 * filter.limit {
-                traffic.keep_first(filter.limit, &|_| false);
+                traffic.keep_first(filter.limit, &is_between_hosts);
             }
         }
-        traffic.finish(filter.limit, &|_| false);
+        traffic.finish(filter.limit, &is_between_hosts);
         traffic
     }
 

@@ -213,6 +213,7 @@ impl Recorder {
     pub(super) fn answer(&mut self, subject: &TrafficSubject) -> TrafficReply {
         self.follow_trial();
 
+        // Read the sources that the question needs.
         let only_denied = match subject {
             TrafficSubject::Flows(filter) => {
                 !filter.verdicts.is_empty() && !filter.verdicts.contains(&Outcome::Allow)
@@ -279,6 +280,7 @@ impl Recorder {
             return Err(not_tried.unwrap_or_else(|| "has not listed its connections yet".to_owned()));
         };
 
+        // The drops are out of the records for this call, because the judge changes them while it reads the other records.
         let evaluate = |flows: &[Flow]| self.decider.trial_effects(flows);
         let finding = self.trial_judge.find(now, &mut drops, &self.records, evaluate);
         self.records.trial = Some(drops);
@@ -322,7 +324,8 @@ impl Recorder {
         let flows = self.decider.denied_after(change, flows)?;
         let omitted = omitted + more_flows as u64;
         let mut traffic = HostTraffic { flows, seconds, omitted, ..HostTraffic::default() };
-        traffic.keep_first(limit, &|_| false);
+        let is_between_hosts = |_: &Flow| false;
+        traffic.keep_first(limit, &is_between_hosts);
         Ok(traffic)
     }
 
@@ -366,7 +369,7 @@ impl Recorder {
     }
 
     /// Marks a denied flow as never answered if its client has tried the target of a port forward directly. Such a flow has the same key as
-    /// the translated one that has worked. It is recognised by the forward still admitting the client.
+    /// the translated one that has worked. If the policy still allows the flow through the forward, the denied one is a direct attempt.
     fn mark_direct_attempts(&mut self, flows: &mut [Flow]) {
         for flow in flows.iter_mut().filter(|flow| flow.decision.verdict == Outcome::Deny) {
             if let Some(key) = self.records.worked.translated_from(&flow.key)
@@ -443,6 +446,7 @@ impl Recorder {
             Ok(mut listing) => {
                 self.records.network = self.decider.follow_network();
                 let now = self.clock.now();
+                // The order matters: the flows are decided under the earlier policy, before `follow` moves on to the present one.
                 self.connections.decide(&mut listing, |connection| self.decider.decide(connection));
                 self.follow();
                 self.foreign_drops.add_connections(now, listing.new_connections(), &mut self.decider);

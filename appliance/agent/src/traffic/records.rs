@@ -84,12 +84,11 @@ impl Records {
             self.archive.add(now, archived, counts);
             // The connection can be for any of the names with this address, so each needs a rule.
             if row.domain.is_some() {
-                let others = self
-                    .dns
-                    .causes(row.key.destination)
-                    .into_iter()
-                    .filter(|name| Some(name) != row.domain.as_ref());
-                others.for_each(|name| self.archive.add_named(now, &name, archived, counts));
+                for name in self.dns.causes(row.key.destination) {
+                    if Some(&name) != row.domain.as_ref() {
+                        self.archive.add_named(now, &name, archived, counts);
+                    }
+                }
             }
         }
 
@@ -168,6 +167,7 @@ impl Records {
 }
 
 impl LogWindow {
+    /// Counts a line, and returns whether it is within the limit of this second.
     fn take_line(&mut self, now: u32) -> bool {
         if self.second != now {
             self.second = now;

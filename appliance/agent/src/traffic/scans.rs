@@ -41,6 +41,7 @@ impl Scans {
     /// Finds the scanners among the clients of these rows. A scanner does not know which ports have a listener, so its attempts at the
     /// other ports give it away.
     pub(super) fn find<'a>(rows: impl Iterator<Item = &'a Row>, known: &Known) -> Scans {
+        // Sum up the attempts of each client.
         let mut clients: BTreeMap<IpAddr, Attempts> = BTreeMap::new();
         for row in rows.filter(|row| is_denied_client(row) && !known.members.contains(&row.key.source)) {
             let attempts = clients.entry(row.key.source).or_default();
@@ -55,6 +56,7 @@ impl Scans {
             }
         }
 
+        // Count the strangers at each port with a listener.
         let mut strangers_of_port: BTreeMap<(u8, u16), usize> = BTreeMap::new();
         for port in
             clients.values().filter(|attempts| attempts.is_stranger).flat_map(|attempts| &attempts.listening)
@@ -62,6 +64,7 @@ impl Scans {
             *strangers_of_port.entry(*port).or_default() += 1;
         }
 
+        // Keep the scanners.
         clients.retain(|_, attempts| {
             let is_crowded =
                 |port| strangers_of_port.get(port).is_some_and(|count| *count > STRANGERS_OF_PORT_MAX);

@@ -61,15 +61,17 @@ impl TrialJudge {
         }
 
         // The evaluator needs each flow as its client has sent it, before NAT.
-        let dropped = Vec::from_iter(drops.attempts.values().map(|attempts| flow(now, attempts, records)));
+        let dropped =
+            Vec::from_iter(drops.attempts.values().map(|attempts| dropped_flow(now, attempts, records)));
         let sent = Vec::from_iter(dropped.iter().map(|flow| before_nat(flow, records)));
         let unsampled = of_busy_sources(drops, records, &sent);
         self.evaluate_new(sent.iter().chain(&unsampled), evaluate)?;
 
         let mut finding = Finding { flows: Vec::new(), doubt: None };
         for (flow, sent) in dropped.into_iter().zip(&sent) {
-            // The client has tried the target of a forward directly, which has never worked.
-            if sent.key != flow.key && self.effects.get(&sent.key) == Some(&TrialEffect::Passes) {
+            // If the way through the forward still passes, the client has tried its target directly, which has never worked.
+            let is_target_of_forward = sent.key != flow.key;
+            if is_target_of_forward && self.effects.get(&sent.key) == Some(&TrialEffect::Passes) {
                 continue;
             }
 
@@ -127,7 +129,7 @@ impl TrialJudge {
     }
 }
 
-fn flow(now: u32, Attempts { row, count, first, last }: &Attempts, records: &Records) -> Flow {
+fn dropped_flow(now: u32, Attempts { row, count, first, last }: &Attempts, records: &Records) -> Flow {
     Flow {
         domain: row.domain.as_deref().map(str::to_owned),
         count: *count,

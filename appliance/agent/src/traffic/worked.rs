@@ -63,7 +63,9 @@ impl Worked {
         let is_kept = |time: u32| now.saturating_sub(time) < SECONDS_KEPT;
 
         self.flows.retain(|_, success| is_kept(success.last));
-        self.lost = self.lost.filter(|lost| is_kept(*lost));
+        if self.lost.is_some_and(|lost| !is_kept(lost)) {
+            self.lost = None;
+        }
     }
 
     pub(super) fn get(&self, key: &Key) -> Option<Success> {

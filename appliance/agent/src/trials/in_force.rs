@@ -40,8 +40,9 @@ pub(crate) async fn follow(
     loop {
         let mut status = report.borrow_and_update().clone();
         let enforced = enforced_trial(&status);
-        if in_force.borrow().as_ref().map(|trial| trial.revision) != enforced.and_then(|trial| trial.revision)
-        {
+        let published_revision = in_force.borrow().as_ref().map(|trial| trial.revision);
+        let enforced_revision = enforced.and_then(|trial| trial.revision);
+        if published_revision != enforced_revision {
             let ended = in_force.send_replace(enforced.map(|trial| Arc::new(TrialInForce::now(trial))));
             left = ended.map(|ended| (ended.name.clone(), ended.new_connections(&always_open.borrow())));
         }
@@ -62,8 +63,10 @@ pub(crate) async fn follow(
 
 /// The trial in force according to a report. A disarmed host has none: it accepts each login, so it cannot check a confirmation.
 fn enforced_trial(report: &NodeReportStatus) -> Option<&TrialReport> {
-    let trial = report.trial.as_deref().filter(|trial| trial.state == TrialState::InForce);
-    trial.filter(|_| report.state != EnforcementState::Disarmed)
+    if report.state == EnforcementState::Disarmed {
+        return None;
+    }
+    report.trial.as_deref().filter(|trial| trial.state == TrialState::InForce)
 }
 
 /// Why a login at this host proves nothing about the trial that a revision created. `None` if the host has tried the whole

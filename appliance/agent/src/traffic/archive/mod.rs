@@ -173,7 +173,9 @@ impl Archive {
                 self.full_until = if has_succeeded { now } else { now + FULL_SECONDS };
             }
             if self.flows.len() >= self.flows_max {
-                self.lost = if counts.answered > 0 { Some(now) } else { self.lost };
+                if counts.answered > 0 {
+                    self.lost = Some(now);
+                }
                 return;
             }
         }
@@ -201,6 +203,7 @@ impl Archive {
     /// Their scans and unanswered attempts are forgotten. A peer is judged with all its flows, because only these together show that it is
     /// a scanner. The flows that need a rule stay, but if a port has very many of them, the further ones share one entry.
     fn make_room(&mut self) {
+        // Group the flows by peer, and take the peers that may be freed, the longest silent first.
         let flows: Vec<Observed> = self.flows.values().copied().collect();
         let mut peers: Vec<&[Observed]> = flows
             .chunk_by(|one, next| (one.is_outgoing, one.peer) == (next.is_outgoing, next.peer))
@@ -219,11 +222,13 @@ impl Archive {
             for flow in *flows {
                 let shared = Observed { peer: None, attempts: 0, answered: 0, ..*flow };
                 if flow.is_needed(scan) {
-                    let count = kept_by_port.entry(key(&shared)).or_default();
-                    *count += 1;
-                    if *count <= kept_max {
+                    let needed_at_port = kept_by_port.entry(key(&shared)).or_default();
+                    *needed_at_port += 1;
+                    if *needed_at_port <= kept_max {
                         continue;
                     }
+
+                    // The port has too many entries, so this one is merged into the entry without a peer.
                     let sum = self.flows.entry(key(&shared)).or_insert(shared);
                     sum.answered = sum.answered.saturating_add(flow.answered);
                     sum.last = sum.last.max(flow.last);
@@ -310,6 +315,7 @@ pub(super) fn delete(path: &Path) {
     }
 }
 
+/// Adds `counts` to an entry, and updates the time of its last use.
 fn count(flow: &mut Observed, now: u32, counts: Counts) {
     let attempts = counts.samples.max(counts.connections);
     // A client that still tries a service that is gone must not keep its rule alive.

@@ -110,7 +110,9 @@ impl ForeignDrops {
             self.problems.confirm(|packet| self.legacy_bans.may_explain(now, packet, &records.network));
 
             // A client that our rule invites must not be hidden among the scans from the internet.
-            row.is_stranger &= !is_against_rule;
+            if is_against_rule {
+                row.is_stranger = false;
+            }
         }
         records.add(now, &row, Counts { samples: 1, ..Counts::default() });
     }
@@ -131,7 +133,8 @@ impl ForeignDrops {
         decider: &mut Decider,
     ) {
         // A connection from the very second of the first drop can be older than the rule that drops.
-        let earliest = std::mem::replace(&mut self.listed, now).saturating_sub(1);
+        let earliest = self.listed.saturating_sub(1);
+        self.listed = now;
 
         for connection in new.filter(|connection| connection.is_client_known) {
             let flow = flow_key(connection);
@@ -147,6 +150,7 @@ impl ForeignDrops {
     /// Continues with the policy that the kernel has now. If it cannot be read, the problems stay.
     pub(super) fn follow_policy(&mut self, decider: &mut Decider) {
         if !decider.has_rules() {
+            // No rule of ours names any connection, so all problems end.
             self.problems.follow_policy(|_| None);
         } else if self.has_suspects()
             && let Some(evaluator) = decider.enforced()
@@ -157,7 +161,8 @@ impl ForeignDrops {
 
     /// Reads the suspected tables, at most once a second, and publishes the problems if they have changed.
     pub(super) fn review(&mut self, now: u32, decider: &mut Decider) {
-        if std::mem::replace(&mut self.reviewed, now) != now {
+        if self.reviewed != now {
+            self.reviewed = now;
             self.problems.review(now, |by| {
                 read_rule(&mut self.other_rules, by)
                     .inspect_err(|error| tracing::debug!("cannot read the table {}: {error}", by.table))

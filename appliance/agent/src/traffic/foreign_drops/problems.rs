@@ -254,6 +254,7 @@ impl Suspect {
         let has_table = !attempt.by.table.is_empty();
         self.cause.add(now, attempt.by);
 
+        // The flow that had got through is dropped again, so it proves nothing any more.
         if matches!(self.state, State::Passing { flow, .. } if flow == attempt.flow) {
             self.count_again(now);
         }
@@ -268,7 +269,11 @@ impl Suspect {
     /// Takes the present state of the dropping rule, and notes whether its table has changed.
     fn follow_table(&mut self, now: u32, rule: RuleState) {
         let earlier = self.cause.rule.replace(rule);
-        let has_changed = earlier.map_or(rule == RuleState::Gone, |earlier| earlier != rule);
+        let has_changed = match earlier {
+            Some(earlier) => earlier != rule,
+            // At the first read of the table, only a missing rule shows a change.
+            None => rule == RuleState::Gone,
+        };
         if !has_changed {
             return;
         }
@@ -328,10 +333,13 @@ impl Cause {
         Cause { by, last_drop: now, rule: None, changed: None }
     }
 
+    /// Notes a drop by the rule `by`. Another rule becomes the cause only if the table of the present one has changed, or if the present
+    /// one has dropped nothing for `CAUSE_SECONDS`.
     fn add(&mut self, now: u32, by: ForeignDrop) {
         if by == self.by {
             self.last_drop = now;
             if self.rule != Some(RuleState::Gone) {
+                // The rule still drops well after its table has changed, so that change was no cure.
                 self.changed.take_if(|changed| now > *changed + DELAY_SECONDS);
             }
         } else if self.changed.is_some() || now >= self.last_drop + CAUSE_SECONDS {
