@@ -24,15 +24,15 @@ impl FromStr for Host {
             return Ok(Host::Address(address));
         }
         let bare = text.strip_suffix('.').unwrap_or(text);
-        let label = |label: &str| {
+        let is_valid_label = |label: &str| {
             (1..=63).contains(&label.len())
                 && label.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_')
                 && !label.starts_with('-')
                 && !label.ends_with('-')
         };
         // A text of digits and dots is a misspelled address, not a name.
-        let numeric = bare.bytes().all(|b| b.is_ascii_digit() || b == b'.');
-        if bare.len() <= NAME_BYTES_MAX && !numeric && bare.split('.').all(label) {
+        let is_numeric = bare.bytes().all(|b| b.is_ascii_digit() || b == b'.');
+        if bare.len() <= NAME_BYTES_MAX && !is_numeric && bare.split('.').all(is_valid_label) {
             return Ok(Host::Name(bare.to_ascii_lowercase()));
         }
         Err("must be IP addresses or DNS names without a port, separated by commas".to_owned())

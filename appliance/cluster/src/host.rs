@@ -51,7 +51,8 @@ pub fn hardware_addresses() -> BTreeSet<String> {
     let (cards, others): (Vec<_>, Vec<_>) =
         all.partition(|(name, _)| Path::new("/sys/class/net").join(name).join("device").exists());
 
-    if cards.is_empty() { others } else { cards }.into_iter().map(|(_, address)| address).collect()
+    let chosen = if cards.is_empty() { others } else { cards };
+    chosen.into_iter().map(|(_, address)| address).collect()
 }
 
 /// The addresses of all interfaces; `None` if they cannot be listed now.
@@ -88,6 +89,7 @@ fn stable_in(table: &str, address: Ipv6Addr) -> Option<Ipv6Addr> {
         rows.iter().find(|[found, .., flags]| *found == address.to_bits() && flags & TEMPORARY != 0);
     let Some([_, its_interface, ..]) = temporary else { return Some(address) };
 
+    // Scope 0 is the global one. The smallest XOR of two addresses belongs to the longest common prefix.
     rows.iter()
         .filter(|[_, interface, _, scope, flags]| {
             interface == its_interface && *scope == 0 && flags & (TEMPORARY | UNUSABLE) == 0
@@ -133,6 +135,7 @@ pub fn nat_rules() -> Vec<NatRule> {
 
 /// The ports of the SSH server, and those that are redirected to it: at least one. This can block for some seconds.
 pub fn ssh_ports() -> BTreeSet<u16> {
+    // `NatRule::published` yields the protocol, the port to which a client connects, and the port after NAT.
     let (redirections, others): (Vec<_>, Vec<_>) = nat_rules().into_iter().partition(NatRule::is_redirection);
     let published = others.iter().flat_map(NatRule::published).map(|(_, port, _)| port).collect();
     let listening = ssh::find(&published);

@@ -75,7 +75,8 @@ fn author_of(member: &MemberRecord, sent: &Author) -> Author {
     }
 }
 
-/// Rebuilds an operation from the fields that the host may choose, and refuses it unless the record belongs to that host.
+/// Rebuilds an operation from the fields that the host may choose, and refuses it unless the record belongs to that host. A condition
+/// that the new operation needs is added to `compare`.
 fn rebuild_op(
     reader: &Reader,
     member: &Versioned<MemberRecord>,
@@ -105,8 +106,7 @@ fn rebuild_op(
         Op::Put { key, value } if key == object_key(Kind::Disarm) => {
             let old = record_store::get_local::<Disarm>(reader, &key)?;
             let mut metadata = old.map_or_else(|| new_metadata(name), |old| old.value.metadata);
-            metadata.generation =
-                metadata.generation.map(|generation| generation.saturating_add(1)).or(Some(1));
+            metadata.generation = Some(metadata.generation.unwrap_or(0).saturating_add(1));
             put_object(key, Disarm { metadata, spec: decode::<Disarm>(&value)?.spec }.into())?
         }
         // Labels select settings, so the host can neither set them nor overwrite a Node that has some.
@@ -136,9 +136,8 @@ pub(crate) fn check_report(record: &MemberRecord) -> Result<(), String> {
     let MemberRecord { peer, api, resolved, key, version, trusts, issuer, site, hardware, .. } = record;
     let is_plain =
         |text: &String| text.len() <= TEXT_CHARS_MAX && text.bytes().all(|byte| byte.is_ascii_graphic());
-    let is_valid = [peer.len(), api.len(), resolved.len(), record.unused_ports.len()]
-        .iter()
-        .all(|count| *count <= ADVERTISE_ADDRESSES_MAX)
+    let list_lengths = [peer.len(), api.len(), resolved.len(), record.unused_ports.len()];
+    let is_valid = list_lengths.iter().all(|length| *length <= ADVERTISE_ADDRESSES_MAX)
         && peer.iter().chain(api).all(|address| parse_member_address(address).is_ok())
         && [key, version, trusts, issuer, site, hardware].into_iter().all(is_plain);
     if is_valid { Ok(()) } else { Err("its record has an invalid address or text".to_owned()) }

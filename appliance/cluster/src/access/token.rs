@@ -104,7 +104,9 @@ impl FromStr for JoinToken {
     fn from_str(text: &str) -> Result<JoinToken, NotAToken> {
         let read = || {
             let mut parts = text.split('.');
-            (parts.next()? == JOIN_PREFIX).then_some(())?;
+            if parts.next()? != JOIN_PREFIX {
+                return None;
+            }
             let id = unhex::<ID_BYTES>(parts.next()?)?;
             let secret = Secret(unhex(parts.next()?)?);
             let pin = hex(&unhex::<PIN_BYTES>(parts.next()?)?);
@@ -140,7 +142,9 @@ impl FromStr for BearerToken {
     fn from_str(text: &str) -> Result<BearerToken, NotAToken> {
         let read = || {
             let mut parts = text.split('.');
-            (parts.next()? == BEARER_PREFIX).then_some(())?;
+            if parts.next()? != BEARER_PREFIX {
+                return None;
+            }
             let id = unhex::<ID_BYTES>(parts.next()?)?;
             let secret = Secret(unhex(parts.next()?)?);
             parts.next().is_none().then(|| BearerToken { id: hex(&id), secret })

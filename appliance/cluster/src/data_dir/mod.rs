@@ -57,7 +57,8 @@ pub struct DataDir {
 impl DataDir {
     /// Creates the directory if it is missing, makes it private and locks it.
     pub fn open(path: &Path) -> Result<DataDir, DataDirError> {
-        if path.ancestors().find(|path| path.exists()).is_some_and(|path| !path.is_dir()) {
+        let nearest_existing = path.ancestors().find(|ancestor| ancestor.exists());
+        if nearest_existing.is_some_and(|existing| !existing.is_dir()) {
             return Err(DataDirError::NotADirectory { path: path.to_owned() });
         }
         files::create_directory(path)?;
@@ -91,9 +92,10 @@ impl DataDir {
     pub(crate) fn delete_member(&self) -> Result<(), FileError> {
         let identity = self.join(layout::IDENTITY);
         for path in self.member_files()?.iter().filter(|path| **path != identity) {
-            match path.is_dir() {
-                true => files::remove_directory(path)?,
-                false => drop(files::remove(path)?),
+            if path.is_dir() {
+                files::remove_directory(path)?;
+            } else {
+                files::remove(path)?;
             }
         }
 
@@ -146,8 +148,8 @@ fn lock(directory: &Path) -> Result<File, DataDirError> {
             let mut process = String::new();
             // The process id is only for the message.
             let _ = file.take(32).read_to_string(&mut process);
-            let process = Some(process.trim().to_owned()).filter(|id| !id.is_empty());
-            let process = process.unwrap_or_else(|| "unknown".to_owned());
+            let id = process.trim();
+            let process = if id.is_empty() { "unknown".to_owned() } else { id.to_owned() };
             return Err(DataDirError::Locked { path: directory.to_owned(), process });
         }
         Err(TryLockError::Error(source)) => return Err(cannot("lock", &path)(source).into()),

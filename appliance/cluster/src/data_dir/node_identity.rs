@@ -133,8 +133,8 @@ pub fn new_cluster_id() -> String {
 
 /// Parses a cluster id.
 pub fn cluster_number(id: &str) -> Option<u128> {
-    let hexadecimal = id.len() == CLUSTER_ID_DIGITS && id.bytes().all(|digit| digit.is_ascii_hexdigit());
-    hexadecimal.then(|| u128::from_str_radix(id, 16).ok()).flatten()
+    let is_well_formed = id.len() == CLUSTER_ID_DIGITS && id.bytes().all(|digit| digit.is_ascii_hexdigit());
+    if is_well_formed { u128::from_str_radix(id, 16).ok() } else { None }
 }
 
 /// Why the identity cannot be read or written.
@@ -161,8 +161,8 @@ pub fn load(data_dir: &Path) -> Result<Option<NodeIdentity>, IdentityError> {
     let fields = files::read_json::<Value>(&path).map_err(IdentityError::Unreadable)?;
     let Some(mut fields) = fields else { return Ok(None) };
     // The format comes first, because a newer format may have fields that this version does not know.
-    if let Some(found) =
-        fields["format"].as_u64().filter(|format| ![released::FORMAT_1, FORMAT].contains(format))
+    if let Some(found) = fields["format"].as_u64()
+        && ![released::FORMAT_1, FORMAT].contains(&found)
     {
         return Err(IdentityError::Format { path, found });
     }

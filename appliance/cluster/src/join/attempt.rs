@@ -216,15 +216,16 @@ impl<'a> JoinAttempt<'a> {
             add.then.push(origins::put_unknown(&host.cluster)?);
         }
 
+        // A host that a restore has lost has no tombstone yet, and gets one.
         let always_restricted = host.was_always_restricted();
-        let unknown = || RemovedRecord {
+        let new_tombstone = || RemovedRecord {
             keyless: always_restricted,
             always_restricted,
             ephemeral_seconds: host.listed.as_ref().and_then(|listed| listed.ephemeral_seconds),
             ..RemovedRecord::new(&host.name, "a restore", self.now)
         };
         add.compare.extend(host.tombstone.iter().map(Versioned::unchanged));
-        let old = host.tombstone.map_or_else(unknown, |tombstone| tombstone.value);
+        let old = host.tombstone.map_or_else(new_tombstone, |tombstone| tombstone.value);
 
         let record = MemberRecord {
             keyless: old.keyless && candidate.keyless,
@@ -274,7 +275,7 @@ impl<'a> JoinAttempt<'a> {
         }
 
         let has_named_token = token.node_name.is_some();
-        let object = match replacement::approved(self.records, &name)? {
+        let reserved_by = match replacement::approved(self.records, &name)? {
             Some(approved) if approved.value == fingerprint || has_named_token => {
                 add.compare.push(approved.unchanged());
                 add.then.push(replacement::withdrawal(&name));
@@ -288,7 +289,10 @@ impl<'a> JoinAttempt<'a> {
             }
             None => None,
         };
-        object.map_or(Ok(false), |object| Err(JoinRefusal::NameReserved { name, object, fingerprint }))
+        match reserved_by {
+            Some(object) => Err(JoinRefusal::NameReserved { name, object, fingerprint }),
+            None => Ok(false),
+        }
     }
 
     /// Replaces the member `old` by the candidate. Refuses that if `old` was removed, because its certificate stays valid after the
@@ -367,11 +371,20 @@ fn check_addresses(
     if only_loopback(&request.peer) && !members.iter().all(|member| only_loopback(&member.peer)) {
         return Err(JoinRefusal::Loopback { address: request.peer.join(", ") });
     }
-    let taken = members.iter().filter(|_| is_reachable).find_map(|member| {
-        let address = request.peer.iter().find(|address| member.peer.contains(address))?;
-        Some((address.clone(), member.name.clone(), member.id))
-    });
-    taken.map_or(Ok(()), |(address, name, member)| Err(JoinRefusal::AddressTaken { address, name, member }))
+    if !is_reachable {
+        return Ok(());
+    }
+
+    for member in members {
+        if let Some(address) = request.peer.iter().find(|address| member.peer.contains(address)) {
+            return Err(JoinRefusal::AddressTaken {
+                address: address.clone(),
+                name: member.name.clone(),
+                member: member.id,
+            });
+        }
+    }
+    Ok(())
 }
 
 /// Counts a use, and adds the node to the latest users of the token.

@@ -208,20 +208,24 @@ impl JoiningNode<'_> {
         }
 
         // A removed node has not learned the ids that the members have got since, so it accepts any member of its cluster.
-        let member =
+        let expected =
             |known: ServerIdentity| if old.removed { ServerIdentity::MemberOf(cluster) } else { known };
 
         // Try each address twice: as the member that was there, and as a member of a cluster that was recovered from this one.
         let mut servers = Vec::new();
         for peer in &others {
             for address in &peer.api {
-                let identities =
-                    [member(ServerIdentity::Member(cluster, peer.id)), ServerIdentity::SuccessorOf(cluster)];
+                let identities = [
+                    expected(ServerIdentity::Member(cluster, peer.id)),
+                    ServerIdentity::SuccessorOf(cluster),
+                ];
                 servers.extend(identities.map(|identity| Server::direct(address.clone(), identity)));
             }
         }
+
+        // The entry is the address with which this host has joined.
         if let Some(entry) = Entry::load(self.data_dir, old) {
-            let known = member(ServerIdentity::OneOf(cluster, others.iter().map(|peer| peer.id).collect()));
+            let known = expected(ServerIdentity::OneOf(cluster, others.iter().map(|peer| peer.id).collect()));
 
             // Try the entry right after the first address. Attempts at addresses that this host cannot reach could use up the time limit.
             let position = servers.len().min(2);
@@ -303,7 +307,8 @@ impl JoiningNode<'_> {
         };
         self.progress.send_replace(waits_for.clone());
 
-        let log_if_temporary = |error: &RequestError| {
+        // Decides whether to try again after an error. If so, it also logs the error and shows it in the progress.
+        let should_retry = |error: &RequestError| {
             // An old address can belong to another cluster by now, and the next one can still be right.
             let is_temporary = match servers {
                 [_] => error.is_temporary() && !error.needs_password(),
@@ -317,7 +322,7 @@ impl JoiningNode<'_> {
         };
 
         let mut servers = servers.iter().cycle().cloned();
-        let response = RETRY.run(log_if_temporary, || {
+        let response = RETRY.run(should_retry, || {
             let server = servers.next();
             let request = JoinRequest { now_ms: author::now_ms(), ..request.clone() };
             async move {
@@ -335,9 +340,12 @@ impl JoiningNode<'_> {
 
     /// Answers the member's check whether it can connect to the peer port of this node. Only a first join has that check. Never returns.
     async fn answer_check(&self, join: &UnfinishedJoin) -> Infallible {
-        match self.listener.filter(|_| join.replaces.is_none()) {
-            Some(listener) => reachability::answer(listener, join.member, self.peer.len()).await,
-            None => std::future::pending().await,
+        let is_first_join = join.replaces.is_none();
+        match self.listener {
+            Some(listener) if is_first_join => {
+                reachability::answer(listener, join.member, self.peer.len()).await
+            }
+            _ => std::future::pending().await,
         }
     }
 
@@ -411,9 +419,11 @@ pub(crate) async fn renew_keys(
 
     let seal_in =
         |response: &JoinResponse| response.seal_key.as_deref().map(SealKey::from_base64).transpose();
-    let is_sufficient = |response: &JoinResponse| is_sufficient(seal_in(response).ok().flatten().as_ref());
-    let response =
-        cluster.ask_group_until(&cluster.client_tls(), PATH, &body, REQUEST_TIMEOUT, is_sufficient).await?;
+    let has_sufficient_seal =
+        |response: &JoinResponse| is_sufficient(seal_in(response).ok().flatten().as_ref());
+    let response = cluster
+        .ask_group_until(&cluster.client_tls(), PATH, &body, REQUEST_TIMEOUT, has_sufficient_seal)
+        .await?;
     let seal = seal_in(&response)?;
     Ok(IssuedKeys { keys: received_keys(&response, old.node.key.clone(), admin_key), seal })
 }

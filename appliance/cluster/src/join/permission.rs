@@ -44,12 +44,13 @@ impl Applicant<'_> {
     /// Refuses a node without a valid token or certificate, before it causes more work. An expired token is accepted
     /// here, because the node may be a member already.
     pub(crate) async fn check_permission(&self) -> Result<(), JoinRefusal> {
-        if self.permission(true).is_ok() {
+        let may_be_member = true;
+        if self.permission(may_be_member).is_ok() {
             return Ok(());
         }
         // This member may not have received the record of a new token yet.
         self.cluster.records.catch_up().await?;
-        self.permission(true).map(drop)
+        self.permission(may_be_member).map(drop)
     }
 
     /// The rights of the node in the cluster. The node cannot choose them, and only an administrator lifts a restriction. So the node is
@@ -60,6 +61,7 @@ impl Applicant<'_> {
         let own_record = record(self.request.member)?;
         let rights = own_record.as_ref().map(Rights::from).unwrap_or_default();
 
+        // `false` adds no restriction, but keeps one that the node's own record has.
         let is_restricted = match self.permission(own_record.is_some())? {
             Permission::Replaces(_) if self.request.is_renewal() && own_record.is_some() => false,
             Permission::Replaces(old) => {
@@ -78,7 +80,8 @@ impl Applicant<'_> {
 
     /// The token with which the node could join now.
     pub(crate) fn usable_token(&self) -> Result<TokenRecord, JoinRefusal> {
-        match self.permission(false)? {
+        let is_member = false;
+        match self.permission(is_member)? {
             Permission::Token(token) => Ok(token.value),
             Permission::Replaces(_) | Permission::Returns(_) => Err(TokenRefusal::Wrong.into()),
         }
@@ -86,7 +89,8 @@ impl Applicant<'_> {
 
     /// Whether the node has a token whose hosts are removed after a silence.
     pub(crate) fn is_ephemeral(&self) -> bool {
-        matches!(self.permission(true), Ok(Permission::Token(token)) if token.value.ephemeral_seconds.is_some())
+        let may_be_member = true;
+        matches!(self.permission(may_be_member), Ok(Permission::Token(token)) if token.value.ephemeral_seconds.is_some())
     }
 
     /// The host with this name that has not returned after a recovery.
@@ -176,7 +180,8 @@ impl Applicant<'_> {
         }
 
         let key_hash = requested_key_hash(&self.request.csr);
-        let (Some(key_hash), true) = (key_hash, can_be_approved) else {
+        let approvable_key = if can_be_approved { key_hash } else { None };
+        let Some(key_hash) = approvable_key else {
             let message = Message::from(format!("{ended}; create a new one with: ")).then(renewal(token));
             return Err(JoinRefusal::NeedsToken { code, message });
         };

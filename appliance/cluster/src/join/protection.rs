@@ -56,8 +56,8 @@ impl TokenEffect {
         let node_key = ResourceKey::global(Kind::Node, name);
         let node = records.get_local::<Node>(&Key::from(node_key.path()))?;
 
-        // The token applies in full if it is newer than all objects of the name. A shared token does not, for a host that takes over a name
-        // by an approval.
+        // The token applies in full if it is newer than all objects of the name. The exception is a host that takes over the name by an
+        // approval: its token must also have been created for this name.
         let changes = endpoint.iter().chain(&settings).map(|record| record.mod_revision);
         let last_change =
             changes.chain(node.as_ref().map(|node| node.revision)).max().unwrap_or(Revision::ZERO);

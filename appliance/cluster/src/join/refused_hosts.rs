@@ -91,13 +91,14 @@ impl RefusedHosts {
         };
 
         let mut attempts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        // The task ends when no host is left, so the first host starts it again.
         if attempts.is_empty() {
             tokio::spawn(self.clone().keep_alarm(cluster.clone()));
         }
 
         let revoked = attempts.values().filter(|other| other.host.has_revoked_token).count();
-        let has_room =
-            attempts.len() < HOSTS_MAX && !(attempt.host.has_revoked_token && revoked >= REVOKED_MAX);
+        let exceeds_revoked_limit = attempt.host.has_revoked_token && revoked >= REVOKED_MAX;
+        let has_room = attempts.len() < HOSTS_MAX && !exceeds_revoked_limit;
         if has_room || attempts.contains_key(&key) {
             attempts.insert(key, attempt);
             publish(cluster, &attempts);

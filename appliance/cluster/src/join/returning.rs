@@ -94,10 +94,11 @@ impl ReturningHost {
     /// Whether the host returns as a restricted one. Its certificate may be older than a restriction, so it is unrestricted only if a
     /// record of this cluster says so too.
     pub(crate) fn is_restricted(&self) -> bool {
-        let removed = self.tombstone.as_ref().and_then(|tombstone| tombstone.value.was_restricted());
-        let recorded = removed.or(self.listed.as_ref().map(|host| host.restricted));
+        let at_removal = self.tombstone.as_ref().and_then(|tombstone| tombstone.value.was_restricted());
+        let in_snapshot = self.listed.as_ref().map(|host| host.restricted);
+        let is_recorded_as_unrestricted = at_removal.or(in_snapshot) == Some(false);
 
-        self.has_restricted_certificate || recorded != Some(false)
+        self.has_restricted_certificate || !is_recorded_as_unrestricted
     }
 
     /// Whether the host is known never to have had the key of the CA, or the certificate of a server.

@@ -50,8 +50,8 @@ pub async fn run(cluster: ClusterHandle, identity: NodeIdentity, target: JoinTar
     loop {
         let is_alone =
             identity.joined.is_none() && cluster.records.members_local().is_ok_and(|all| all.len() == 1);
-        let is_due =
-            std::mem::take(&mut is_first) || is_alone || !cluster.records.raft().status().has_quorum();
+        let is_due = is_first || is_alone || !cluster.records.raft().status().has_quorum();
+        is_first = false;
         if is_due && !cluster.transport.uses_entry() {
             match ask(&target, &identity, cluster.client_tls()).await {
                 Answer::Member(id) => {
@@ -96,10 +96,10 @@ async fn add_address(cluster: &ClusterHandle, id: MemberId, target: &JoinTarget,
 
     let record = cluster.records.get_local::<MemberRecord>(&records::member_key(id)).ok().flatten();
     let recorded = record.map(|record| record.value.peer).unwrap_or_default();
-    let recorded_port = recorded.first().and_then(|address| parse_member_address(address).ok());
-    let ports = recorded_port.map(|address| address.port).filter(|port| *port != peer_port);
+    let first_recorded = recorded.first().and_then(|address| parse_member_address(address).ok());
+    let other_port = first_recorded.map(|address| address.port).filter(|port| *port != peer_port);
 
-    for port in ports.into_iter().chain([peer_port]) {
+    for port in other_port.into_iter().chain([peer_port]) {
         // The transport tries a recorded address anyway, and another program may answer there.
         let address = format!("{}:{port}", target.host.in_url());
         if recorded.contains(&address) {
@@ -119,7 +119,8 @@ async fn add_leader(cluster: &ClusterHandle, identity: &NodeIdentity, target: &J
     let server = Server::direct(target.to_string(), ServerIdentity::MemberOf(identity.cluster_number()));
     let status = member_client::get(&server, cluster.client_tls(), path::STATUS);
     if let Ok(Ok(QuorumStatus { leader: Some((id, addresses)), .. })) = timeout(STATUS_TIMEOUT, status).await
-        && let Some(address) = addresses.into_iter().next().filter(|_| id != cluster.member)
+        && id != cluster.member
+        && let Some(address) = addresses.into_iter().next()
     {
         cluster.transport.add_address(id.0, address);
     }

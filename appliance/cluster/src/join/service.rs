@@ -239,7 +239,8 @@ impl<P: Protector> JoinService<P> {
 
         // Probe the node's addresses if it could enter the Raft group, or if a member has one of them. Hosts behind NAT may have the same
         // address, but a host that answers there must not.
-        let may_enter = !request.replica_only && records.raft().status().group().count() < GROUP_SIZE;
+        let has_place_in_group =
+            !request.replica_only && records.raft().status().group().count() < GROUP_SIZE;
         let has_address = |member: &MemberRecord| {
             member.id != request.member && member.peer.iter().any(|address| request.peer.contains(address))
         };
@@ -249,12 +250,13 @@ impl<P: Protector> JoinService<P> {
             || (request.replaces.is_none()
                 && !is_restricted
                 && !applicant.is_ephemeral()
-                && (may_enter || records.members_local()?.iter().any(has_address))
+                && (has_place_in_group || records.members_local()?.iter().any(has_address))
                 && reachability::check(&request.peer, request.member, self.port_to_check(request)?).await);
 
+        // Write the record and change the Raft group, one join at a time.
         let attempt = JoinAttempt::new(applicant, is_reachable);
         let writing = self.writing.lock().await;
-        let may_enter = enters_raft(&records.raft().status(), attempt, level);
+        let may_enter = may_enter_raft(&records.raft().status(), attempt, level);
         if let Some(old) = held_by_copy {
             copies::remove_from_raft(&self.cluster, old).await?;
         }
@@ -266,6 +268,7 @@ impl<P: Protector> JoinService<P> {
         }
         drop(writing);
 
+        // The response lists the Raft group and the new member.
         let mut members = records.group_local()?;
         if !members.iter().any(|member| member.id == request.member) {
             let own = records.get_local::<MemberRecord>(&records::member_key(request.member))?;
@@ -396,17 +399,20 @@ fn candidate(request: &JoinRequest, certificate: &Certificate, now: OffsetDateTi
 
 /// Whether the node belongs to the Raft group after this request, unless it is restricted. Once the group is full, all further nodes are
 /// replicas. If joins at several members add too many, the leader removes them from the group again.
-fn enters_raft(status: &Status, attempt: JoinAttempt<'_>, level: u32) -> bool {
+fn may_enter_raft(status: &Status, attempt: JoinAttempt<'_>, level: u32) -> bool {
     let JoinAttempt { request, is_reachable, .. } = attempt;
-    let is_replaced = |old: MemberId| status.is_in_group(old.0);
-    if status.is_in_group(request.member.0) || request.is_renewal() {
-        return status.is_in_group(request.member.0);
+    let is_in_group = |member: MemberId| status.is_in_group(member.0);
+    if is_in_group(request.member) {
+        return true;
+    }
+    if request.is_renewal() {
+        return false;
     }
 
-    level < feature_level::REPLICAS
-        || !request.replica_only
-            && ((is_reachable && status.group().count() < GROUP_SIZE)
-                || request.replaces.is_some_and(is_replaced))
+    let lacks_replicas = level < feature_level::REPLICAS;
+    let takes_free_place = is_reachable && status.group().count() < GROUP_SIZE;
+    let takes_old_place = request.replaces.is_some_and(is_in_group);
+    lacks_replicas || (!request.replica_only && (takes_free_place || takes_old_place))
 }
 
 /// Adds the member to Raft, unless it was removed after its record was written. If it is removed between the check

@@ -162,12 +162,13 @@ pub fn cancel(data_dir: &Path) -> Result<(), FileError> {
 /// and the new one is moved last, so the next call can tell from them what remains to do.
 pub fn finish(data_dir: &DataDir) -> Result<(), FileError> {
     let directory = data_dir.join(layout::JOINING);
-    let (old, new) = (data_dir.join(layout::IDENTITY), directory.join(layout::IDENTITY));
-    if !files::exists(&new)? {
+    let old_identity = data_dir.join(layout::IDENTITY);
+    let new_identity = directory.join(layout::IDENTITY);
+    if !files::exists(&new_identity)? {
         return Ok(());
     }
 
-    if files::exists(&old)? {
+    if files::exists(&old_identity)? {
         data_dir.delete_member()?;
     }
 
@@ -176,7 +177,7 @@ pub fn finish(data_dir: &DataDir) -> Result<(), FileError> {
             files::rename(&directory.join(name), &data_dir.join(name))?;
         }
     }
-    files::rename(&new, &old)?;
+    files::rename(&new_identity, &old_identity)?;
     files::remove_directory(&directory)
 }
 

@@ -133,10 +133,10 @@ impl ClusterHandle {
         let cluster = cluster_number(&self.cluster_id).unwrap_or_default();
         let server = entry.server(ServerIdentity::OneOf(cluster, trusted.map(|member| member.id).collect()));
 
-        // A host that has joined at another port, such as 443, probably does not reach the usual one.
-        if !servers.is_empty()
-            && servers.iter().all(|known| port_of(&known.address) != port_of(&server.address))
-        {
+        // A host that has joined at another port, such as 443, probably does not reach the usual one. It tries the entry first too.
+        let has_unusual_port = !servers.is_empty()
+            && servers.iter().all(|known| port_of(&known.address) != port_of(&server.address));
+        if has_unusual_port {
             servers.insert(0, server.clone());
         }
         servers.extend(std::iter::repeat_n(server, ENTRY_ATTEMPTS));

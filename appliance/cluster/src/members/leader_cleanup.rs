@@ -103,8 +103,10 @@ async fn finish_removals(
     for id in removed {
         let passes = waiting.entry(id).or_default();
         *passes = passes.saturating_add(1);
-        if *passes > PASSES_WAITED {
-            problem = remove_from_raft(cluster, &author, id).await.err().or(problem);
+        if *passes > PASSES_WAITED
+            && let Err(refusal) = remove_from_raft(cluster, &author, id).await
+        {
+            problem = Some(refusal);
         }
     }
 
@@ -129,6 +131,8 @@ async fn remove_from_raft(cluster: &ClusterHandle, author: &Author, id: MemberId
             return Ok(());
         }
     };
+
+    // Cancel the removal. `edit` returns false if the member has no record any more.
     match membership::edit(cluster, author, id, |record| record.leaving = false).await {
         Ok(true) => tracing::warn!("member {id} stays, because its removal is not possible now: {reason}"),
         Ok(false) => return Err(format!("member {id} was removed but is still in Raft: {reason}")),

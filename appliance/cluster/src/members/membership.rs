@@ -101,6 +101,7 @@ pub async fn promote(cluster: &ClusterHandle, author: &Author, id: MemberId) -> 
         return Err(ChangeError::Refused { reason }.into());
     }
 
+    // The record changes first. If Raft refuses the promotion, the record is changed back.
     let was_demoted = record.is_some_and(|record| record.value.demoted);
     edit(cluster, author, id, |record| record.demoted = false).await?;
     let promoted = promote_in_raft(cluster, id).await;
@@ -252,7 +253,7 @@ async fn remove_absent(
     }
 }
 
-/// Marks the member's record as leaving. If a reseed has given the host another member id meanwhile, the host is looked up again.
+/// Marks the member's record as leaving. If the host has joined again with another member id meanwhile, it is looked up again.
 async fn announce_removal(
     cluster: &ClusterHandle,
     author: &Author,
@@ -260,7 +261,9 @@ async fn announce_removal(
 ) -> Result<MemberRef, MembershipError> {
     for _ in 0..ATTEMPTS {
         let member = find(cluster, text).await?;
-        if edit(cluster, author, member.id, |record| record.leaving = true).await? || member.name.is_empty() {
+        let has_record = edit(cluster, author, member.id, |record| record.leaving = true).await?;
+        let is_only_in_raft = member.name.is_empty();
+        if has_record || is_only_in_raft {
             return Ok(member);
         }
     }

@@ -120,7 +120,8 @@ async fn run_once(
     findings.one_way = group.one_way().map(|id| (id, findings.one_way.get(&id).unwrap_or(&0) + 1)).collect();
     if let Some((id, _)) = findings.one_way.iter().find(|(_, passes)| **passes >= ONE_WAY_PASSES) {
         let is_retry = handed_over.is_some_and(|at| at.elapsed() < HANDOVER_MEMORY);
-        match group.second_opinion(*id).filter(|_| !is_retry) {
+        let next_leader = if is_retry { None } else { group.second_opinion(*id) };
+        match next_leader {
             Some(next) => {
                 tracing::info!("cannot connect to voter {id}; member {next} leads next, and tries it too");
                 *handed_over = Some(Instant::now());
@@ -149,8 +150,8 @@ async fn run_once(
             let time = cluster.transport.probe(id.0).await;
             let is_fast = time.is_some_and(|time| time <= PROBE_TIME_MAX);
             if !is_fast {
-                let most = findings.failures.values().copied().max().unwrap_or_default();
-                findings.failures.insert(id, most.saturating_add(1));
+                let last_number = findings.failures.values().copied().max().unwrap_or_default();
+                findings.failures.insert(id, last_number.saturating_add(1));
             }
             is_fast.then_some((id, probes + 1))
         }
@@ -198,7 +199,7 @@ impl Group<'_> {
             Some(id.0) != self.status.leader && *id != unreachable && self.one_way().all(|other| other != *id)
         };
         let is_needed = voters.len() == 3 && voters.contains(&unreachable.0);
-        voters.iter().map(|id| MemberId(*id)).find(is_other).filter(|_| is_needed)
+        if is_needed { voters.iter().map(|id| MemberId(*id)).find(is_other) } else { None }
     }
 
     fn is_replica_only(&self, id: MemberId) -> bool {
@@ -220,7 +221,9 @@ impl Group<'_> {
         if self.status.group().count() > GROUP_SIZE {
             return lost.or_else(|| learners().next_back());
         }
-        lost.filter(|_| self.replicas().next().is_some())
+        let lost = lost?;
+        let has_replacement = self.replicas().next().is_some();
+        has_replacement.then_some(lost)
     }
 
     /// The replica to check next, if the group is too small.
@@ -234,7 +237,8 @@ impl Group<'_> {
         }
         let is_candidate = |(id, _): &Candidate| self.replicas().any(|replica| replica == *id);
         candidate.filter(is_candidate).or_else(|| {
-            // The leader knows that its own replicas run. Each pass without a candidate tries another one.
+            // Prefer a replica that has never failed, or else the one whose failure is the oldest. Among equals, prefer one that follows
+            // this leader, because it is known to run. Chance decides the rest.
             let follows = |id: &MemberId| self.connections.get(&id.0).is_some_and(|peer| peer.follows);
             let order =
                 |id: &MemberId| (failures.get(id), !follows(id), getrandom::u32().unwrap_or_default());

@@ -66,7 +66,7 @@ pub async fn raise_without_unreachable(
         let members = Members::read(cluster)?;
         let level = members.common_level(&is_reachable);
         if level <= members.level {
-            let highest = members.members.iter().map(|(.., level)| *level).max().unwrap_or(0);
+            let highest = members.members.iter().map(|member| member.level).max().unwrap_or(0);
             let by = members.below(highest, &is_reachable);
             return Ok(Raised::HeldBack { level: members.level, by });
         }
@@ -81,10 +81,17 @@ pub async fn raise_without_unreachable(
 /// The level of the cluster and the levels that the members support, at one revision.
 struct Members {
     level: u32,
-    /// Id, name and supported level. A member without a record has its id as its name.
-    members: Vec<(MemberId, String, u32)>,
+    members: Vec<MemberLevel>,
     /// The conditions that these records have not changed.
     unchanged: [Compare; 2],
+}
+
+/// The highest level that one member supports.
+struct MemberLevel {
+    id: MemberId,
+    /// A member without a record has its id as its name.
+    name: String,
+    level: u32,
 }
 
 impl Members {
@@ -92,13 +99,18 @@ impl Members {
         let (reader, prefix) = (cluster.records.reader(), Key::from(MEMBERS));
         let (revision, _) = reader.list(&prefix)?;
         let records = cluster.records.members_local()?.into_iter();
-        let mut members: Vec<_> =
-            records.map(|record| (record.id, record.name.clone(), record.supported_level())).collect();
+        let mut members: Vec<_> = records
+            .map(|record| MemberLevel {
+                id: record.id,
+                name: record.name.clone(),
+                level: record.supported_level(),
+            })
+            .collect();
         for id in cluster.records.raft().status().group().map(MemberId) {
-            if members.iter().all(|(other, ..)| *other != id) {
+            if members.iter().all(|member| member.id != id) {
                 // A member that has just formed its cluster has no record yet.
                 let level = if id == cluster.member { supported() } else { 0 };
-                members.push((id, id.to_string(), level));
+                members.push(MemberLevel { id, name: id.to_string(), level });
             }
         }
 
@@ -116,14 +128,14 @@ impl Members {
 
     /// The highest level that is supported by all members for which `counts` returns true.
     fn common_level(&self, counts: impl Fn(MemberId) -> bool) -> u32 {
-        let counted = self.members.iter().filter(|(id, ..)| counts(*id));
-        counted.map(|(.., level)| *level).min().unwrap_or(0)
+        let counted = self.members.iter().filter(|member| counts(member.id));
+        counted.map(|member| member.level).min().unwrap_or(0)
     }
 
     /// The members that do not support a level, by name.
     fn below(&self, level: u32, counts: impl Fn(MemberId) -> bool) -> Vec<String> {
-        let below = self.members.iter().filter(|(id, _, supported)| *supported < level && counts(*id));
-        below.map(|(_, name, _)| name.clone()).collect()
+        let below = self.members.iter().filter(|member| member.level < level && counts(member.id));
+        below.map(|member| member.name.clone()).collect()
     }
 
     /// Returns whether the level was raised. If a record has changed meanwhile, it was not.

@@ -73,6 +73,7 @@ impl SilenceClock {
         }
     }
 
+    /// Counts `step` if a host is silent and the cluster is reachable. On the leader, it also stores the reading when that is due.
     async fn count(
         &self,
         store: &RecordStore,
@@ -111,15 +112,15 @@ impl SilenceClock {
 /// Whether a host that works could reach the cluster now.
 fn is_reachable(store: &RecordStore) -> bool {
     let status = store.raft().status();
-    let replicas = |prefix: &str| {
+    let count_replicas = |prefix: &str| {
         let keys = store.reader().keys(&Key::from(prefix));
         let ids = keys.iter().filter_map(|key| records::id_of(key)?.parse::<MemberId>().ok());
         ids.filter(|id| !status.is_in_group(id.0)).count()
     };
 
     // The voters can keep their quorum while the link between them and all devices is down.
-    let silent = replicas(SILENT);
-    let is_cut_off = silent > 1 && silent >= replicas(MEMBERS);
+    let silent = count_replicas(SILENT);
+    let is_cut_off = silent > 1 && silent >= count_replicas(MEMBERS);
 
     status.has_quorum() && !is_cut_off
 }

@@ -68,7 +68,7 @@ impl Theft {
         let found = by_id.or_else(|| known.iter().find(|one| one.member.name == text));
         let found = found.ok_or_else(|| MembershipError::Unknown(text.to_owned()))?;
 
-        // A host gets a new member id with each reseed, so collect all of its ids. `host` is the latest one.
+        // A host gets a new member id each time it replaces its data, so collect all of its ids. `host` is the latest one.
         let stolen = same_host(&known, found.member.id);
         let own = same_host(&known, cluster.member);
         if stolen.contains(&cluster.member) {
@@ -143,7 +143,8 @@ impl Theft {
                 Ok(_) | Err(MembershipError::Unknown(_)) if round < ROUNDS_MAX => {
                     all = Theft::examine(cluster, &id).await?
                 }
-                result => return Err(result.err().unwrap_or(MembershipError::Conflict)),
+                Ok(_) => return Err(MembershipError::Conflict),
+                Err(error) => return Err(error),
             }
         }
 
@@ -170,7 +171,10 @@ impl Theft {
 
     async fn restrict_admitted(&self, cluster: &ClusterHandle, author: &Author) -> Vec<String> {
         let mut failures = Vec::new();
-        for member in self.admitted.iter().filter(|_| !self.spares_admitted) {
+        if self.spares_admitted {
+            return failures;
+        }
+        for member in &self.admitted {
             if let Err(error) = restriction::restrict(cluster, author, member).await {
                 failures.push(format!("{}: {error}", member.name));
             }
@@ -190,7 +194,9 @@ impl Theft {
             let mut compare = vec![tombstone.unchanged()];
             let mut then =
                 vec![record_store::put(tombstone.key, &RemovedRecord { stolen: true, ..tombstone.value })?];
-            if let Some(ca) = records.get::<CaRecord>(&records::ca_key()).await?.filter(|_| self.had_key) {
+            if let Some(ca) = records.get::<CaRecord>(&records::ca_key()).await?
+                && self.had_key
+            {
                 compare.push(ca.unchanged());
                 let exposed = Some(newest_generation(&ca.value));
                 then.push(record_store::put(ca.key, &CaRecord { exposed, ..ca.value })?);
@@ -266,7 +272,8 @@ fn all_known(records: &RecordStore) -> Result<Vec<Known>, RecordStoreError> {
 
 /// All member ids of the host that has, or had, this id.
 fn same_host(known: &[Known], id: MemberId) -> BTreeSet<MemberId> {
-    grow([id].into(), known, |_, _| false)
+    let no_other_host = |_: &Known, _: &BTreeSet<MemberId>| false;
+    grow([id].into(), known, no_other_host)
 }
 
 /// Adds the members that `belongs` selects, and the earlier and later ids of each host, until there are no more.

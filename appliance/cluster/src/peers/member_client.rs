@@ -231,6 +231,7 @@ pub(crate) async fn send_with_limit<T: DeserializeOwned>(
     match status.as_u16() {
         408 | 429 | 500..=599 => Err(unavailable(reason)),
         _ => {
+            // A member marks a refusal that an operator can lift with the reason `AlreadyExists`.
             let status = serde_json::from_slice::<Status>(&body);
             let can_be_approved = status.is_ok_and(|status| status.reason == Some(Reason::AlreadyExists));
             Err(RequestError::Refused { target: target.to_owned(), reason, can_be_approved })

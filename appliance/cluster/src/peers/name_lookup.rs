@@ -54,12 +54,16 @@ impl NameLookup {
         let new: Vec<String> = names.difference(&self.names).cloned().collect();
         self.addresses.retain(|name, _| names.contains(name));
         self.names = names;
-        new.into_iter().for_each(|name| self.start(name, Duration::ZERO));
+        for name in new {
+            self.start(name, Duration::ZERO);
+        }
     }
 
     /// Looks up all names again.
     pub(crate) fn refresh(&mut self) {
-        self.names.clone().into_iter().for_each(|name| self.start(name, Duration::ZERO));
+        for name in self.names.clone() {
+            self.start(name, Duration::ZERO);
+        }
     }
 
     /// Looks up a name after `wait`, unless a lookup of it is pending already.
@@ -106,7 +110,8 @@ impl NameLookup {
         match addresses {
             Ok(addresses) if !addresses.is_empty() && self.names.contains(&name) => {
                 let addresses: BTreeSet<SocketAddr> = addresses.into_iter().map(canonical).collect();
-                self.addresses.insert(name, addresses.clone()) != Some(addresses)
+                let earlier = self.addresses.insert(name, addresses.clone());
+                earlier != Some(addresses)
             }
             failed => {
                 if let Err(error) = failed {

@@ -66,10 +66,8 @@ impl OwnAddresses {
     /// Another change of the route counts at the next start only: a VPN may change it for a short time.
     pub(crate) fn update_from_route(&mut self) -> Option<Vec<Host>> {
         let (old, route) = (self.hosts(), default_route_hosts());
-        if self.origin == Origin::Setting
-            || route.is_empty()
-            || (self.origin == Origin::Route && route == old)
-        {
+        let is_unchanged = self.origin == Origin::Route && route == old;
+        if self.origin == Origin::Setting || route.is_empty() || is_unchanged {
             return None;
         }
 
@@ -89,7 +87,10 @@ impl OwnAddresses {
     /// default route count.
     pub(crate) fn resolve_names(&mut self, looked_up: &BTreeSet<SocketAddr>) {
         let has_name = self.hosts().iter().any(|host| matches!(host, Host::Name(_)) && !host.is_loopback());
-        let Some(assigned) = has_name.then(host::addresses).flatten() else { return };
+        if !has_name {
+            return;
+        }
+        let Some(assigned) = host::addresses() else { return };
 
         let is_looked_up =
             |own: &IpAddr| !own.is_loopback() && looked_up.contains(&SocketAddr::new(*own, self.peer_port));

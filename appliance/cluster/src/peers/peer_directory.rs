@@ -174,8 +174,9 @@ impl Publisher {
     fn save(&mut self) {
         let (peers, group) = (self.published.peers.borrow(), self.published.group.borrow());
         let is_saved = |peer: &&MemberAddresses| {
-            let is_candidate = group.members.is_empty() && !peers.restricted.contains(&peer.id);
-            is_candidate || group.members.contains(&peer.id.0) || peer.id == self.local.id
+            // Until Raft has started, the group is unknown, and each unrestricted member may be in it.
+            let may_be_in_group = group.members.is_empty() && !peers.restricted.contains(&peer.id);
+            may_be_in_group || group.members.contains(&peer.id.0) || peer.id == self.local.id
         };
         let members: Vec<MemberAddresses> = peers.members.iter().filter(is_saved).cloned().collect();
         drop((peers, group));
@@ -227,10 +228,13 @@ impl Publisher {
             members.flat_map(|peer| peer.peer.iter().chain(&peer.api)).cloned().collect();
 
         let learned = self.published.learned.borrow();
-        let is_member = |(id, _): &(&u64, &Vec<String>)| {
-            ![&peers.removed, &peers.restricted].iter().any(|ids| ids.contains(&MemberId(**id)))
-        };
-        members.extend(learned.iter().filter(is_member).flat_map(|(_, addresses)| addresses).cloned());
+        for (id, addresses) in learned.iter() {
+            let id = MemberId(*id);
+            let is_trusted = !peers.removed.contains(&id) && !peers.restricted.contains(&id);
+            if is_trusted {
+                members.extend(addresses.iter().cloned());
+            }
+        }
 
         let own = &self.local.addresses;
         if !self.local.restricted {
@@ -248,12 +252,9 @@ async fn collect_changes(watcher: &mut Watcher, first: &[Arc<Event>], time_limit
         let is_restricted = |record: &Record| {
             records::decode::<MemberRecord>(&record.value).is_ok_and(|member| member.restricted)
         };
-        let changes_restriction = || {
-            event
-                .before
-                .as_ref()
-                .zip(event.after.as_ref())
-                .is_some_and(|(before, after)| is_restricted(after) != is_restricted(before))
+        let changes_restriction = || match (&event.before, &event.after) {
+            (Some(before), Some(after)) => is_restricted(after) != is_restricted(before),
+            _ => false,
         };
         event.key == Key::from(records::FEATURE_LEVEL)
             || event.key.starts_with(&Key::from(records::REMOVED))
@@ -284,6 +285,7 @@ async fn follow(mut publisher: Publisher, reader: Reader, mut revision: Revision
     let mut learned = publisher.published.learned.subscribe();
     let mut awaits_members = publisher.published.awaits_members.subscribe();
     loop {
+        // The inner loop handles all that needs no new read of the records. It ends when the records must be read again.
         if let Ok(mut watcher) = reader.watch(&Key::from(records::PREFIX), revision) {
             loop {
                 tokio::select! {

@@ -89,16 +89,22 @@ impl PeerRecords {
                 let Some(member) = known.or_else(|| Member::decode(record)) else { continue };
                 let id = member.addresses.id;
                 peers.members.push(member.addresses.clone());
-                peers.demoted.extend(member.demoted.then_some(id));
-                peers.restricted.extend(member.restricted.then_some(id));
-                peers.seen.extend((!member.seen.is_empty()).then(|| (id, member.seen.clone())));
+                if member.demoted {
+                    peers.demoted.insert(id);
+                }
+                if member.restricted {
+                    peers.restricted.insert(id);
+                }
+                if !member.seen.is_empty() {
+                    peers.seen.insert(id, member.seen.clone());
+                }
                 self.members.insert(record.key.clone(), member);
             } else if record.key.starts_with(&Key::from(records::ABSENT)) {
-                peers.seen.extend(records::decode::<MemberRecord>(&record.value).map(|host| {
-                    let advertised =
-                        host.socket_addresses().filter(|_| !host.restricted).map(|address| address.ip());
-                    (host.id, advertised.chain(host.seen.iter().copied()).collect())
-                }));
+                let Ok(host) = records::decode::<MemberRecord>(&record.value) else { continue };
+                // The advertised addresses of a restricted host are only its claims.
+                let advertised =
+                    host.socket_addresses().filter(|_| !host.restricted).map(|address| address.ip());
+                peers.seen.insert(host.id, advertised.chain(host.seen.iter().copied()).collect());
             } else if record.key.starts_with(&removed) {
                 peers.removed.extend(records::id_of(&record.key).and_then(|id| id.parse::<MemberId>().ok()));
             } else if record.key.as_str() == Some(records::FEATURE_LEVEL) {

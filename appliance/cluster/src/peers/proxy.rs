@@ -78,10 +78,9 @@ impl Proxy {
         let authority = url.authority()?.as_str();
         let has_invalid_port = url.port().is_none() && !authority.ends_with(url.host()?);
         // After a `#` or a `/` in a password, its beginning would become the address, which is logged.
-        if url.scheme_str().is_some_and(|scheme| scheme != "http")
-            || !text.ends_with(authority)
-            || has_invalid_port
-        {
+        let has_text_after_port = !text.ends_with(authority);
+        let has_other_scheme = url.scheme_str().is_some_and(|scheme| scheme != "http");
+        if has_other_scheme || has_text_after_port || has_invalid_port {
             return None;
         }
         // Without a password, curl sends an empty one.
@@ -167,6 +166,7 @@ impl Proxy {
         io::Error::new(kind, reason)
     }
 
+    /// Fails with the remembered error while this proxy has a pause, for all targets or for this one.
     fn check_pause(&self, target: &str) -> io::Result<()> {
         let paused = paused();
         let pause = [None, Some(target.to_owned())]

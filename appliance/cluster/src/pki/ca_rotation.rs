@@ -71,7 +71,7 @@ pub fn begin(
 
 /// Whether a stolen host may have the key of the newest CA.
 pub fn is_exposed(record: &CaRecord) -> bool {
-    record.exposed >= Some(newest_generation(record))
+    record.exposed.is_some_and(|exposed| exposed >= newest_generation(record))
 }
 
 /// The generation of the newest CA, which may be one that a rotation is still distributing.
@@ -87,7 +87,9 @@ pub(crate) fn extend(
     now: OffsetDateTime,
 ) -> Result<Option<CaRecord>, CaError> {
     let Certificate { not_before, not_after, .. } = Certificate::from_pem(&record.current.certificate)?;
-    if (not_before..not_after).contains(&now) || now < clock::EARLIEST || record.phase != CaPhase::Stable {
+    let is_valid = (not_before..not_after).contains(&now);
+    let is_clock_unset = now < clock::EARLIEST;
+    if is_valid || is_clock_unset || record.phase != CaPhase::Stable {
         return Ok(None);
     }
     let extended = Authorities::unseal(record, seal)?.current.extended(now)?;

@@ -1,4 +1,5 @@
 //! The current keys of the running node. TLS gets new keys without a restart.
+//! The *seal key* decrypts the private key of the certificate authority, which is in the store.
 //!
 //! The first node of a new cluster creates the certificate authority (CA) in these steps:
 //!
@@ -133,15 +134,15 @@ impl Keyring {
             seal => seal,
         };
 
-        let authorities = record.map(|record| match authorities(&record.value, seal.as_ref()) {
+        let stored_authorities = record.map(|record| match authorities(&record.value, seal.as_ref()) {
             // The node may have missed a rotation. It asks the Raft group for the key after its start.
             Err(CaError::Sealed(_)) if formed => Authorities::without_keys(&record.value),
-            authorities => authorities,
+            result => result,
         });
         let lost = || KeyringError::Lost { directory: files.path("") };
 
         // Renew the keys with the stored CA, or keep them until that CA arrives, or create a new CA.
-        let (keys, new_authority) = match authorities {
+        let (keys, new_authority) = match stored_authorities {
             Some(Ok(authorities)) => match (renew_at_start(old.as_ref(), &authorities, &subject, now), old) {
                 // Another member issues the new certificate after the start.
                 (Err(KeyringError::Issue(IssueError::NoKey)), old) => (old.ok_or_else(lost)?, None),
@@ -347,6 +348,7 @@ impl Keyring {
         let directory = self.files.path("");
         files::create_directory(&directory)?;
         self.save()?;
+        // The seal key stays the same, and is only written to the disk again.
         self.change_seal(|seal| seal.cloned())?;
         tracing::warn!("keys were missing in {}, so the node has written them again", directory.display());
         Ok(())

@@ -65,18 +65,17 @@ struct Renewal<'a> {
 impl Renewal<'_> {
     /// Adds a reason for the log, if there is one. Returns whether there is one.
     fn add_reason(&mut self, certificate: &'static str, reason: Option<String>) -> bool {
-        let due = reason.is_some();
+        let is_due = reason.is_some();
         self.reasons.extend(reason.map(|reason| format!("{certificate}: {reason}")));
-        due
+        is_due
     }
 
     /// The node's own certificate and key: the old ones, or renewed ones.
     fn node(&mut self) -> Result<Pem, IssueError> {
         let Renewal { old, authorities, subject, now, .. } = *self;
         let reason = old.map_or_else(missing, |old| self.check_node(&old.node, &authorities.current));
-        if !self.add_reason("the node's certificate", reason)
-            && let Some(old) = old
-        {
+        let is_due = self.add_reason("the node's certificate", reason);
+        if !is_due && let Some(old) = old {
             return Ok(old.node.clone());
         }
 
@@ -106,8 +105,9 @@ impl Renewal<'_> {
         let kept = old_api.or(old.map(|old| &old.node.certificate));
         let kept = kept.map(|certificate| Pem { certificate: certificate.clone(), key: node.key.clone() });
         let reason = kept.as_ref().map_or_else(missing, |kept| self.check_node(kept, previous));
-        match (self.add_reason("the certificate for clients", reason), kept) {
-            (false, Some(kept)) => Ok(Some(kept.certificate)),
+        let is_due = self.add_reason("the certificate for clients", reason);
+        match kept {
+            Some(kept) if !is_due => Ok(Some(kept.certificate)),
             _ => {
                 previous.issue_for_key(&subject.profile(), &node.key, NODE_LIFETIME, self.issued()).map(Some)
             }
@@ -127,8 +127,9 @@ impl Renewal<'_> {
                 .or_else(|| is_revoked.then(|| "it is revoked".to_owned()))
         });
 
-        match (self.add_reason("the administrator's certificate", reason), old) {
-            (false, Some(old)) => Ok(old.clone()),
+        let is_due = self.add_reason("the administrator's certificate", reason);
+        match old {
+            Some(old) if !is_due => Ok(old.clone()),
             _ => {
                 let anchor = &subject.rights.admin_anchor();
                 let profile =

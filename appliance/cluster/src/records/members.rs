@@ -175,9 +175,11 @@ impl MemberRecord {
             return Visibility::Relayed;
         }
         let advertised: BTreeSet<IpAddr> = self.socket_addresses().map(|address| address.ip()).collect();
-        // An earlier address of the other IP version may belong to a stranger by now.
+        // Only the newest address counts. An earlier address of the other IP version may belong to a stranger by now.
         let mut seen = BTreeSet::from_iter(self.seen.first().copied());
-        if seen.iter().any(|address| !advertised.contains(address) && !network.is_own(*address)) {
+        let is_behind_nat =
+            seen.iter().any(|address| !advertised.contains(address) && !network.is_own(*address));
+        if is_behind_nat {
             return Visibility::Translated(seen);
         }
         // The addresses of a restricted host are only its claims.

@@ -86,7 +86,8 @@ impl KeepMembers {
             )
             .into());
         }
-        if SnapshotCa::examine(data_dir, Some(ca), true) == SnapshotCa::RotatedOut {
+        let is_backup = true;
+        if SnapshotCa::examine(data_dir, Some(ca), is_backup) == SnapshotCa::RotatedOut {
             return Err("`ca rotate` has replaced the CA of this snapshot, so the hosts no longer trust it. Use a newer snapshot, \
                         or restore without --keep-members"
                 .into());

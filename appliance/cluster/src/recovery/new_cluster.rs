@@ -61,7 +61,8 @@ impl RecoveryPlan<'_> {
     pub(crate) fn run(&self, snapshot: &Path, staging: Staging) -> Result<Restored, OperatorError> {
         let now = OffsetDateTime::now_utc();
         let (info, ca) = self.build(snapshot, staging.path(), now)?;
-        let quarantine = staging.commit(ca != SnapshotCa::Kept, now)?;
+        let has_new_authority = ca != SnapshotCa::Kept;
+        let quarantine = staging.commit(has_new_authority, now)?;
         let tokens = match self.is_backup {
             false => "kept",
             true => {
@@ -75,7 +76,7 @@ impl RecoveryPlan<'_> {
             revision: info.revision.0,
             records: info.records,
             authority: ca.describe().to_owned(),
-            has_new_authority: ca != SnapshotCa::Kept,
+            has_new_authority,
             tokens: tokens.to_owned(),
             data_dir: self.data_dir.display().to_string(),
             kept_hosts: self.kept.map(|kept| kept.hosts.clone()),
@@ -194,6 +195,7 @@ impl RecoveryPlan<'_> {
             for record in batch {
                 let retired =
                     records::decode(&record.value).ok().map(|host| self.retire(host, now)).transpose()?;
+                // The old record is deleted, unless the new one overwrites it because the host was absent already.
                 if retired.as_ref().is_none_or(|put| *put.key() != record.key) {
                     then.push(Op::Delete { key: record.key.clone() });
                 }
@@ -211,11 +213,15 @@ impl RecoveryPlan<'_> {
     /// that was leaving, and one that the operator has left out.
     fn retire(&self, mut host: MemberRecord, now: OffsetDateTime) -> Result<Op, RecordStoreError> {
         // An unrestricted host may have got the seal key after the backup.
-        host.keyless &= host.restricted || !self.is_backup;
+        if self.is_backup && !host.restricted {
+            host.keyless = false;
+        }
 
         let has_name = host.name == self.identity.node_name;
         let is_left_out = self.kept.is_some_and(|kept| kept.leave_out.contains(&host.name));
-        if !has_name && !host.leaving && !is_left_out && Some(host.id) != self.predecessor {
+        let is_predecessor = Some(host.id) == self.predecessor;
+        let cannot_return = has_name || host.leaving || is_left_out || is_predecessor;
+        if !cannot_return {
             // Its kubeconfig may have been revoked after the backup.
             if self.kept.is_some() {
                 host.admin_generation = REVOKED_GENERATION;
@@ -224,8 +230,7 @@ impl RecoveryPlan<'_> {
         }
 
         // Copies of this host's kubeconfig stay valid. After a backup, the name may belong to a host that was removed.
-        let is_this_host =
-            Some(host.id) == self.predecessor || (has_name && !self.is_backup && !host.leaving);
+        let is_this_host = is_predecessor || (has_name && !self.is_backup && !host.leaving);
         let successor = is_this_host.then_some(self.identity.member_id);
         record_store::put(
             records::removed_key(host.id),

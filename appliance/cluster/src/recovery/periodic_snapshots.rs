@@ -151,11 +151,12 @@ fn write_if_due(
     }
 
     let is_early = !is_due(names.last(), revision, schedule.interval, now);
-    if is_early
-        && let Some(newest) = names.last()
-        && !(is_due_early(newest, reader, host, now)? && search.finds_any(reader, newest.revision)?)
-    {
-        return Ok(None);
+    if is_early && let Some(newest) = names.last() {
+        let needs_early =
+            is_due_early(newest, reader, host, now)? && search.finds_any(reader, newest.revision)?;
+        if !needs_early {
+            return Ok(None);
+        }
     }
 
     let snapshot = reader.snapshot()?;
@@ -163,6 +164,7 @@ fn write_if_due(
     let path = directory.join(name.file_name());
     snapshot.save(&path)?;
 
+    // `names` lacks the new file. An early snapshot displaces the one that `first_early` finds, or else the first in `names`.
     while !names.is_empty() && names.len() >= schedule.keep {
         let surplus = if is_early { first_early(&names, schedule.interval, now).unwrap_or(0) } else { 0 };
         files::remove(&directory.join(names.remove(surplus).file_name()))?;

@@ -98,10 +98,14 @@ fn recover(data_dir: &Path) -> Result<(), OperatorError> {
                 .into(),
         );
     }
+
+    // Save the state after the whole log as a snapshot.
     let staging = Staging::begin(data_dir)?;
     mark_done(staging.path())?;
     let snapshot = staging.path().join(FULL_SNAPSHOT);
     let replayed = replay_log(data_dir, staging.path(), &old, &snapshot)?;
+
+    // Make the new cluster from that snapshot.
     let identity = old.clone().into_recovered();
     let plan = RecoveryPlan {
         data_dir,
@@ -138,9 +142,13 @@ fn replay_log(
     let options =
         StoreOptions { cluster: Some(old.store_cluster()), ballast_bytes: 0, ..StoreOptions::default() };
     let (store_snapshot, copy_path) = (staging.join(STORE_SNAPSHOT), staging.join(REPLAYED_STORE));
+
+    // Copy the store by way of a snapshot.
     Store::open(&data_dir.join(layout::STORE), options.clone())?.snapshot()?.save(&store_snapshot)?;
     let mut copy = Store::open(&copy_path, options)?;
     copy.restore_from(&store_snapshot)?;
+
+    // Apply the log to the copy, and save the result.
     let raft = RaftConfig { cluster: old.log_cluster(), ..RaftConfig::new(old.member_id.0, data_dir) };
     let replayed = offline::replay(&raft, &mut copy).map_err(|error| {
         format!(

@@ -78,7 +78,8 @@ pub fn restore(options: &Options) -> Result<Restored, OperatorError> {
         .into());
     }
     // A damaged file is refused before the directory is created.
-    snapshot_file::read(&options.file, |_| false)?;
+    let no_records = |_: &Key| false;
+    snapshot_file::read(&options.file, no_records)?;
     let kept = kept_members(options)?;
     accept_seal_key(&options.data_dir)?;
 

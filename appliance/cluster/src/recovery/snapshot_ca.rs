@@ -40,8 +40,9 @@ impl SnapshotCa {
     pub(crate) fn examine(data_dir: &Path, record: Option<&CaRecord>, is_backup: bool) -> SnapshotCa {
         let text = |name| files::read_text(&data_dir.join(name)).ok().flatten();
         let trusted = fingerprints(&split_bundle(&text(TRUSTED).unwrap_or_default()));
-        let rotated_out = record.is_some_and(|record| !trusted.is_superset(&fingerprints(&bundle(record))));
-        if is_backup && rotated_out && !trusted.is_empty() {
+        let has_untrusted_ca =
+            record.is_some_and(|record| !trusted.is_superset(&fingerprints(&bundle(record))));
+        if is_backup && has_untrusted_ca && !trusted.is_empty() {
             let own = split_bundle(&text(TRUSTED).unwrap_or_default());
             let was_rotated =
                 own.iter().filter_map(|pem| Certificate::from_pem(pem).ok()).any(|ca| is_from_rotation(&ca));

@@ -71,7 +71,10 @@ fn is_alone(data_dir: &DataDir, identity: &NodeIdentity) -> bool {
 fn is_of_other_cluster(data_dir: &DataDir, token: &TokenText) -> bool {
     let own = KeyFiles::try_load(data_dir.path()).and_then(|keys| keys.pin());
 
-    own.zip(token.0.trim().parse::<JoinToken>().ok()).is_some_and(|(own, token)| own != token.pin)
+    match (own, token.0.trim().parse::<JoinToken>()) {
+        (Some(own_pin), Ok(token)) => own_pin != token.pin,
+        _ => false,
+    }
 }
 
 /// The store with all entries of the log. The only voter commits each of them at its next start anyway.

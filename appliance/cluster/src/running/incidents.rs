@@ -28,7 +28,7 @@ const COPY_REMEDY: &str = "run \"appliance reset\" there, and join it under its 
 
 /// Runs until it is aborted.
 pub(crate) async fn run(cluster: ClusterHandle) {
-    let mut valid_until = None;
+    let mut valid_until: Option<OffsetDateTime> = None;
     for round in (0..INTERVALS_FOR_EXPIRY).cycle() {
         let now = OffsetDateTime::now_utc();
         let incidents = cluster.transport.incidents();
@@ -43,7 +43,8 @@ pub(crate) async fn run(cluster: ClusterHandle) {
         alarms.extend(cluster.entry.as_ref().and_then(Entry::refusal).map(Message::from));
 
         let status = cluster.records.raft().status();
-        if round == 0 || valid_until < Some(now) {
+        let is_unknown_or_past = valid_until.is_none_or(|end| end < now);
+        if round == 0 || is_unknown_or_past {
             valid_until = last_expiry(&cluster, &status.voters);
         }
 

@@ -205,8 +205,8 @@ impl Member {
         let directory = PeerDirectory::start(local.clone(), reader.clone(), tasks);
 
         let origin = if identity.joined.is_some() { Origin::Join } else { Origin::NewCluster };
-        let (received, receiver) = mpsc::channel(node_reports::WAITING_MAX);
-        let (questions, asked) = mpsc::channel(QUESTIONS_WAITING_MAX);
+        let (report_sender, report_receiver) = mpsc::channel(node_reports::WAITING_MAX);
+        let (question_sender, question_receiver) = mpsc::channel(QUESTIONS_WAITING_MAX);
         let (sender, transport) = match identity.removed {
             true => (discard_messages(), None),
             false => {
@@ -224,8 +224,8 @@ impl Member {
                     replica_keepalive: options.replica_keepalive,
                     same_site: directory.published.same_site.subscribe(),
                     report: reports.sent(),
-                    reports: received,
-                    questions,
+                    reports: report_sender,
+                    questions: question_sender,
                     entry: Entry::load(data_dir.path(), identity)
                         .map(|entry| Arc::new(entry) as Arc<dyn transport::Entry>),
                     restrictions: restrictions(&directory, reader.clone()),
@@ -235,6 +235,7 @@ impl Member {
             }
         };
 
+        // Start Raft, and then let the transport serve it.
         #[cfg(debug_assertions)]
         let store = crate::running::divergence::DivergingStore::new(store, data_dir.path());
         let raft = spawn_blocking(move || {
@@ -255,14 +256,14 @@ impl Member {
         let (lifetime, questions) = match &transport {
             Some(transport) => {
                 tasks.spawn("peer connections", transport.ended());
-                (Lifetime::Endless, Some(asked))
+                (Lifetime::Endless, Some(question_receiver))
             }
             None => (Lifetime::Finite, None),
         };
         tasks.spawn_with(
             "node reports",
             lifetime,
-            reports.run(receiver, reader.clone(), peers, raft.roles()),
+            reports.run(report_receiver, reader.clone(), peers, raft.roles()),
         );
         tasks.spawn("Raft roles", publish_group(raft.clone(), directory.published.group.clone()));
         Ok(Member { raft, reader, local, directory, questions, transport })

@@ -44,7 +44,8 @@ pub(crate) async fn run(
     peers: watch::Receiver<Peers>,
     awaits_members: watch::Sender<bool>,
 ) {
-    let (mut recorded, mut missing_since) = (Recorded::new(), None);
+    let mut recorded = Recorded::new();
+    let mut missing_since: Option<Instant> = None;
     let access = Key::from(ResourceKey::prefix(Kind::ClusterAccess, None));
     let mut changes = cluster.records.reader().watch_from_now(access.clone());
     loop {
@@ -65,7 +66,11 @@ pub(crate) async fn run(
         // During a trial the object is not stored, and the trial ends by itself.
         let is_missing = cluster.records.reader().has_any(&access)
             && (result.is_err() || misses_member(&cluster, &peers.borrow()));
-        missing_since = is_missing.then(|| missing_since.unwrap_or_else(Instant::now));
+        if !is_missing {
+            missing_since = None;
+        } else if missing_since.is_none() {
+            missing_since = Some(Instant::now());
+        }
         let awaits = missing_since.is_some_and(|since| since.elapsed() >= MISSING_MIN);
         if send_if_changed(&awaits_members, awaits) {
             match awaits {
@@ -98,8 +103,13 @@ fn misses_member(cluster: &ClusterHandle, peers: &Peers) -> bool {
     let hosts = cluster.reports.hosts();
     let mut replicas = peers.members.iter().filter(|member| !status.is_in_group(member.id.0));
     // Only the ClusterAccess admits a proxy or a load balancer, so open ports would not bring such a member back for long.
-    let is_relayed = |id| matches!(cluster.records.host_local(id), Ok(Some(host)) if host.value.relay.is_some() && host.value.seen.is_empty());
-    replicas.any(|member| hosts.get(&member.id).is_none_or(|host| !host.connected) && !is_relayed(member.id))
+    let is_relayed = |id| match cluster.records.host_local(id) {
+        Ok(Some(host)) => host.value.relay.is_some() && host.value.seen.is_empty(),
+        _ => false,
+    };
+    let is_connected = |id: MemberId| hosts.get(&id).is_some_and(|host| host.connected);
+
+    replicas.any(|member| !is_connected(member.id) && !is_relayed(member.id))
         || cluster.records.reader().has_any(&Key::from(records::ABSENT))
 }
 
@@ -166,7 +176,9 @@ fn add_writes(
 ) -> Result<(), RecordStoreError> {
     let reported =
         cluster.records.get_local::<AddressRecord>(&reported_addresses::key(&member.value.name))?;
-    if let Some(old) = reported.filter(|_| member.value.restricted) {
+    if member.value.restricted
+        && let Some(old) = reported
+    {
         let interfaces = old.value.interfaces.clone().only(&wanted.seen);
         if interfaces != old.value.interfaces {
             compare.push(old.unchanged());

@@ -58,13 +58,15 @@ pub(crate) async fn run(
     let mut keys = cluster.keyring.keys();
     // Parsing the certificates would be most of the work of each check.
     let mut summary = keys.borrow_and_update().summary();
-    let (mut written, mut overwritten_pause) = (None, Duration::ZERO);
+    // The peer addresses in the record after the last successful update.
+    let mut written_peer: Option<Vec<String>> = None;
+    let mut overwritten_pause = Duration::ZERO;
     loop {
         if let Some(hosts) = addresses.update_from_route() {
             cluster.keyring.set_addresses(&hosts, addresses.server());
         }
 
-        if let Some(other) = written.take().and_then(|written: Vec<String>| overwritten(&cluster, &written)) {
+        if let Some(other) = written_peer.take().and_then(|peer| overwritten(&cluster, &peer)) {
             // Another process has overwritten the record since this one wrote it.
             cluster.transport.suspect_copy();
             // The first time, the record may be from a copy that has been switched off since.
@@ -84,7 +86,7 @@ pub(crate) async fn run(
 
         let pause = match update(&cluster, &addresses, summary.clone()).await {
             Ok(()) => {
-                written = Some(addresses.peer().borrow().clone());
+                written_peer = Some(addresses.peer().borrow().clone());
                 cluster.alarms.clear(ALARM);
                 CHECK_INTERVAL
             }

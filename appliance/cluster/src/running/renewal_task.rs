@@ -99,10 +99,10 @@ async fn check(cluster: &ClusterHandle) -> Duration {
     check_keys(cluster, &addresses, &record, now).await;
 
     // A restricted host listens on no port, so the node restarts when its certificate changes that.
-    match cluster.keyring.keys().borrow().rights().is_restricted {
-        is_restricted if is_restricted == cluster.restricted => {}
-        true => cluster.restart.request("this host is restricted now".to_owned()),
-        false => cluster.restart.request("this host is not restricted any more".to_owned()),
+    match (cluster.restricted, cluster.keyring.keys().borrow().rights().is_restricted) {
+        (false, true) => cluster.restart.request("this host is restricted now".to_owned()),
+        (true, false) => cluster.restart.request("this host is not restricted any more".to_owned()),
+        _ => {}
     }
 
     check_authority(cluster, &record.value, now);
@@ -135,10 +135,11 @@ async fn check_seal(cluster: &ClusterHandle, addresses: &MemberAddresses, record
     }
 
     // A node that has just joined may not know its role yet.
-    if (was_replica || seal.is_none())
-        && (cluster.records.catch_up().await.is_err() || is_replica() != was_replica)
-    {
-        return;
+    if was_replica || seal.is_none() {
+        let is_role_confirmed = cluster.records.catch_up().await.is_ok() && is_replica() == was_replica;
+        if !is_role_confirmed {
+            return;
+        }
     }
 
     let changed = if was_replica {
@@ -244,7 +245,8 @@ fn check_authority(cluster: &ClusterHandle, record: &CaRecord, now: OffsetDateTi
 
 /// Whether a stolen host may have the key of any trusted CA.
 fn is_stolen_trusted(record: &CaRecord) -> bool {
-    record.exposed >= Some(record.generation.saturating_sub(record.previous.len() as u64))
+    let oldest_trusted = record.generation.saturating_sub(record.previous.len() as u64);
+    record.exposed.is_some_and(|exposed| exposed >= oldest_trusted)
 }
 
 /// Begins a rotation after `member remove --stolen`. If another rotation was in progress, an operator must finish that first.
@@ -258,7 +260,11 @@ async fn replace_exposed(
         && record.value.previous.is_empty()
         // Otherwise the next CA would have the stolen seal key.
         && cluster.records.has_level(RESTRICTIONS)?;
-    let Some(seal) = cluster.keyring.seal().filter(|_| is_due) else { return Ok(()) };
+    if !is_due {
+        return Ok(());
+    }
+
+    let Some(seal) = cluster.keyring.seal() else { return Ok(()) };
     let put = record_store::put(record.key.clone(), &rotation::begin(cluster, &record.value, seal, now)?)?;
     let author = author::node(&cluster.node_name, "a stolen host may have its key");
     cluster
@@ -297,7 +303,8 @@ async fn advance_rotation(
         return Ok(Vec::new());
     }
     let members = cluster.records.members_local()?;
-    let Some(next) = ca_rotation::advance(&record.value, &members, false) else {
+    let force = false;
+    let Some(next) = ca_rotation::advance(&record.value, &members, force) else {
         return Ok(ca_rotation::waiting_for(&record.value, &members));
     };
     let action =

@@ -214,9 +214,8 @@ impl StatusInputs<'_> {
             return None;
         }
         let MemberStatus { id, name, peer, reachable, .. } = member;
-        if only_loopback(peer)
-            && !self.records.iter().all(|record| record.restricted || only_loopback(&record.peer))
-        {
+        let has_outside_address = |record: &MemberRecord| !record.restricted && !only_loopback(&record.peer);
+        if only_loopback(peer) && self.records.iter().any(has_outside_address) {
             let peer = peer.join(", ");
             return Some(format!(
                 "member {id} ({name}) has only the address {peer}, to which no other host can connect: restart it with \
@@ -228,6 +227,7 @@ impl StatusInputs<'_> {
             return None;
         }
         let connection = self.connections.get(&id.parse::<MemberId>().ok()?.0)?;
+        // `inbound` says whether that member has a connection to this one.
         match (&connection.outbound, connection.inbound) {
             // The member runs, because it has a connection to this one. So its address is probably wrong.
             (

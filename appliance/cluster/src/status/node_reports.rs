@@ -162,6 +162,8 @@ impl ReceivedReports {
                 None => drop(self.without_record.insert(id)),
             }
         }
+
+        // The largest report decides how many go into one transaction.
         let size = |op: &Op| if let Op::Put { value, .. } = op { value.len() } else { 0 };
         let largest = puts.iter().map(size).fold(1, usize::max);
         puts.chunks((BATCH_BYTES_MAX / largest).clamp(1, BATCH_MAX))
@@ -318,7 +320,9 @@ impl NodeReports {
                 biased;
                 Ok(()) = roles.changed() => {
                     let Roles { leader, term, .. } = *roles.borrow_and_update();
-                    if leader == Some(self.own_id.0) && led_term.replace(term) != Some(term) {
+                    let begins_to_lead = leader == Some(self.own_id.0) && led_term != Some(term);
+                    if begins_to_lead {
+                        led_term = Some(term);
                         // Some of these nodes may have lost their connection while another member was the leader.
                         *lock(&self.received) = ReceivedReports::default();
                     }
@@ -365,8 +369,8 @@ impl NodeReports {
                     ..
                 })) => {
                     let status = report.unwrap_or_default();
-                    let is_known = |old: &LatestReport| old.disconnected.is_none() && old.status == status;
-                    if latest.get(&id).is_some_and(is_known) {
+                    let is_repeated = |old: &LatestReport| old.disconnected.is_none() && old.status == status;
+                    if latest.get(&id).is_some_and(is_repeated) {
                         continue;
                     }
                     let received = Instant::now();
@@ -480,6 +484,8 @@ fn open(directory: &Path) -> Result<Store, ReportsError> {
     files::create_directory(directory)?;
     let options = StoreOptions { ballast_bytes: 0, history: HISTORY, ..StoreOptions::default() };
     let mut store = Store::open(&directory.join("store"), options)?;
+
+    // To set the first revision, the empty store is saved as a snapshot, which is rewritten and restored.
     let (empty, first) = (directory.join("empty"), directory.join("first"));
     store.snapshot()?.save(&empty)?;
     let first_revision = NewCluster {
