@@ -157,7 +157,8 @@ impl Target {
         next.resolve().await;
         let private = NetSet::private();
         let is_private = |address: &SocketAddr| private.overlaps(&address.ip().to_canonical().into());
-        if !self.addresses.is_empty() && self.addresses.iter().all(is_private) {
+        let is_from_private = !self.addresses.is_empty() && self.addresses.iter().all(is_private);
+        if is_from_private {
             return Ok(next);
         }
 
@@ -257,7 +258,8 @@ async fn read_body(response: Response<Incoming>) -> Result<Vec<u8>, String> {
     }
 
     // The parser notices an incomplete gzip or JSON file, but not an address without its last digit.
-    if !has_length && !bytes.starts_with(GZIP) && !matches!(bytes.last(), None | Some(b'\n' | b'}' | b']')) {
+    let ends_within_line = !matches!(bytes.last(), None | Some(b'\n' | b'}' | b']'));
+    if !has_length && !bytes.starts_with(GZIP) && ends_within_line {
         return Err("the download may be cut off: it has no length, and ends within a line".to_owned());
     }
     Ok(bytes)

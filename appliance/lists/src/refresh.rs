@@ -76,7 +76,9 @@ impl<'a> Refresh<'a> {
                 Status::bad_request(message)
             };
             let stored = Followed::read(cluster.records.reader(), &name)?.ok_or_else(unknown)?;
-            followed.insert(stored).spec.clone()
+            let spec = stored.spec.clone();
+            followed = Some(stored);
+            spec
         };
 
         let mut refresh =
@@ -225,7 +227,8 @@ impl<'a> Refresh<'a> {
         let problem = match error {
             DownloadError::Unreachable(why) => {
                 // The members try one after the other. If this one has failed before, a new round begins with it.
-                if !attempt.unreachable_from.insert(member) {
+                let has_failed_before = !attempt.unreachable_from.insert(member);
+                if has_failed_before {
                     attempt.unreachable_from = [member].into();
                 }
                 format!("{} cannot download {why}", self.cluster.node_name)

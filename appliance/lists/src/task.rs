@@ -161,10 +161,12 @@ impl Task {
     async fn refresh(&self, name: &str) -> Result<(), ApiError> {
         let list = List::to_refresh(name.to_owned());
         let mut facts = Facts::at(prepared::now(self.registry.reader()));
-        let (refresh, download) = Refresh::begin(&self.cluster, &list, facts.now, true).await?;
+        let is_recorded = true;
+        let (refresh, download) = Refresh::begin(&self.cluster, &list, facts.now, is_recorded).await?;
         facts.downloads.insert(name.to_owned(), download);
 
-        let tests = TestCheck::new(false, Warnings::default());
+        let skips_tests = false;
+        let tests = TestCheck::new(skips_tests, Warnings::default());
         let author = author::node(&self.cluster.node_name, &format!("refresh of the list {name}"));
         let write = Write::by_client(&self.registry, author, &tests, ClientAddresses::default());
         let request = Request::Refresh(list);

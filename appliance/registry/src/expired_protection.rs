@@ -90,7 +90,8 @@ fn is_obsolete(reader: &Reader, record: &Versioned<ExpiredProtection>) -> Result
     let endpoint = revision_of(protection::endpoint_key(host))?;
     let configuration = revision_of(protection::configuration_key(host))?;
 
-    let was_protected = endpoint.max(configuration) > Some(record.revision);
+    let last_change = endpoint.max(configuration);
+    let was_protected = last_change.is_some_and(|revision| revision > record.revision);
     let was_unprotected = record.value.had_endpoint && endpoint.is_none();
     Ok(was_protected || was_unprotected || !reader.contains(&records::name_key(host)))
 }

@@ -200,15 +200,19 @@ async fn try_complete(cluster: &ClusterHandle, registry: &Registry) -> Result<Op
     registry.wait_until_fresh(Freshness::Latest).await?;
     let Pending { objects, can_open } = off_runtime(|| read_pending(&cluster.data_dir, registry))?;
 
+    // Write the objects, unless this host is restricted. If it is, or if the cluster has refused some, find those that are missing.
     let mut reasons =
         if cluster.restricted { Vec::new() } else { write(cluster, registry, objects.clone()).await? };
     let file = cluster.data_dir.join(layout::OWN_RULES);
     let mut unwritten = Vec::new();
     if cluster.restricted || !reasons.is_empty() {
-        unwritten = off_runtime(|| missing(cluster, registry, &objects)).unwrap_or_else(|error| {
-            reasons.insert(0, error.to_string());
-            objects
-        });
+        unwritten = match off_runtime(|| missing(cluster, registry, &objects)) {
+            Ok(lacking) => lacking,
+            Err(error) => {
+                reasons.insert(0, error.to_string());
+                objects
+            }
+        };
     }
 
     if unwritten.is_empty() {

@@ -76,7 +76,7 @@ impl Bans {
     ) -> Result<Arc<BTreeSet<Key>>, Fatal> {
         let index = self.current(reader)?;
         for (key, entry) in &index.bans {
-            if let Some((name, ban)) = name(key).zip(entry.ban(key)) {
+            if let (Some(name), Some(ban)) = (name(key), entry.ban(key)) {
                 each(name, ban);
             }
         }
@@ -86,7 +86,8 @@ impl Bans {
     /// Reads the latest changes, unless another thread uses the index. Otherwise a node that gets no commands would keep the
     /// memory of deleted bans.
     pub fn refresh(&self, reader: &Reader) -> Result<(), Fatal> {
-        self.0.try_lock().map_or(Ok(()), |mut index| index.update(reader))
+        let Ok(mut index) = self.0.try_lock() else { return Ok(()) };
+        index.update(reader)
     }
 
     /// Like [`changed_keys`], but without the bans, which are too many for each caller to read. A changed key that is in `known` is always
@@ -199,6 +200,7 @@ impl Index {
         let keys = Vec::from_iter(keys.into_iter().filter(has_owner));
         let (bans, others) = read(reader, &keys)?;
 
+        // Forget the changed keys, and then add those that still exist. `make_mut` can copy the set, so it is called only for a change.
         for key in &keys {
             self.bans.remove(key);
             if self.others.contains(key) {

@@ -51,7 +51,8 @@ pub async fn run(store: RecordStore, history: History, clock: HousekeepingClock,
             tracing::debug!("cannot delete abandoned uploads now: {error}");
         }
 
-        match compactor.compact_if_due(round == INTERVALS_FOR_INDEX, clock.now()).await {
+        let updates_index = round == INTERVALS_FOR_INDEX;
+        match compactor.compact_if_due(updates_index, clock.now()).await {
             Ok(()) => {}
             Err(error) if error.is_temporary() => tracing::debug!("cannot compact the history now: {error}"),
             Err(error) => tracing::warn!("cannot compact the history, will try again: {error}"),
@@ -103,9 +104,8 @@ impl Compactor {
 
     /// The revision to compact to, if the store or the archive exceeds its half of the limit.
     fn due_by_size(&self) -> Result<Option<Revision>, Fatal> {
-        let (reader, Some(Limit { bytes, since })) = (self.store.reader(), self.limit()?) else {
-            return Ok(None);
-        };
+        let reader = self.store.reader();
+        let Some(Limit { bytes, since }) = self.limit()? else { return Ok(None) };
 
         if reader.history_bytes(since) > bytes / 2 {
             return Ok(Some(reader.first_revision_within(bytes / 4)));
@@ -122,8 +122,9 @@ impl Compactor {
     /// Removes the revisions before this one from the history of the store.
     pub(crate) async fn compact(&self, before: Revision) -> Result<(), RecordStoreError> {
         let (store, reader, limit) = (&self.store, self.store.reader(), self.limit()?);
+        let knows_large_values = limit.is_some();
         let mut writer =
-            archive::Writer::new(store, author::node(&self.node_name, "compaction"), limit.is_some())?;
+            archive::Writer::new(store, author::node(&self.node_name, "compaction"), knows_large_values)?;
         let archived = archive::range(reader)?;
 
         let mut classes = self.history.classes().await?;
@@ -131,7 +132,8 @@ impl Compactor {
         // Older members need every large change and every ban to read a past state, so these count as policy until all are upgraded.
         let knows_bans = feature_level::of_cluster(reader)? >= BANS;
         for class in classes.values_mut() {
-            if (*class == Class::LargePolicy && limit.is_none()) || (*class == Class::Ban && !knows_bans) {
+            if (*class == Class::LargePolicy && !knows_large_values) || (*class == Class::Ban && !knows_bans)
+            {
                 *class = Class::Policy;
             }
         }

@@ -105,8 +105,8 @@ pub(crate) fn outline(reader: &Reader, revision: Revision) -> Result<Option<Outl
         let change = KeyChange::from(&**event);
 
         // An empty value stands for a large one that is stored separately.
-        let omitted = change.value_bytes.filter(|bytes| *bytes == 0).map(|_| LARGE_VALUE_BYTES);
-        KeyChange { value_bytes: omitted.or(change.value_bytes), ..change }
+        let value_bytes = change.value_bytes.map(|bytes| if bytes == 0 { LARGE_VALUE_BYTES } else { bytes });
+        KeyChange { value_bytes, ..change }
     };
     let outline =
         |PastChange { author, events, .. }| Outline { author, changes: events.iter().map(change).collect() };
@@ -127,6 +127,7 @@ pub(crate) fn with_value(reader: &Reader, record: &Record) -> Result<Record, Fat
 fn read_value(reader: &Reader, key: &Key, mut written: Revision) -> Result<Option<Vec<u8>>, Fatal> {
     let mut rebuild: Option<Rebuild> = None;
     loop {
+        // Look for the value in the archive, and then in the store.
         let stored = match read_stored_value(reader, key, written)? {
             None => match reader.version(key, written)? {
                 Some(record) => Some((StoredValue::Whole(record.value.to_vec()), written)),
@@ -143,10 +144,13 @@ fn read_value(reader: &Reader, key: &Key, mut written: Revision) -> Result<Optio
                 return Ok(rebuild.and_then(|rebuild| rebuild.finish(&base)));
             }
             (Some((StoredValue::Delta(delta), replaced)), rebuild) => {
-                match rebuild.as_mut().map(|rebuild| rebuild.through(&delta)) {
-                    None => *rebuild = Some(Rebuild::new(&delta)),
-                    Some(true) => {}
-                    Some(false) => return Ok(None),
+                if let Some(rebuild) = rebuild {
+                    let fits = rebuild.through(&delta);
+                    if !fits {
+                        return Ok(None);
+                    }
+                } else {
+                    *rebuild = Some(Rebuild::new(&delta));
                 }
                 written = replaced;
             }

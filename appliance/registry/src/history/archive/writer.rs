@@ -152,7 +152,10 @@ fn encode_change(change: PastChange, separates_values: bool) -> io::Result<Vec<(
 /// whole, which limits the length of the chain that a read must follow.
 fn replaced_value(before: &Record, event: &Event) -> StoredValue {
     let base = event.after.as_ref().filter(|after| after.value.len() >= LARGE_VALUE_BYTES);
-    let base = base.filter(|_| !before.version.is_multiple_of(DELTAS_MAX as u64));
-    let delta = base.and_then(|base| Delta::between(&base.value, &before.value));
+    let must_be_whole = before.version.is_multiple_of(DELTAS_MAX as u64);
+    let delta = match base {
+        Some(base) if !must_be_whole => Delta::between(&base.value, &before.value),
+        _ => None,
+    };
     delta.map_or_else(|| StoredValue::Whole(before.value.to_vec()), StoredValue::Delta)
 }
