@@ -1,5 +1,7 @@
 //! Gives flows the names of their hosts, sets and services, and the words for the cause of their verdict.
 //! A trace gets those words from here too.
+//!
+//! The *owner* of an address is the endpoint or the set that contains it. A *block* is a set that `block` or a ban has created.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -32,10 +34,8 @@ pub struct Names<'a> {
 impl<'a> Names<'a> {
     /// The names in the current policy.
     pub fn new(policy: &'a PreparedPolicy) -> Names<'a> {
-        let (objects, kinds) = (
-            policy.objects(),
-            [Kind::HostEndpoint, Kind::WorkloadEndpoint, Kind::GlobalNetworkSet, Kind::NetworkSet],
-        );
+        let objects = policy.objects();
+        let kinds = [Kind::HostEndpoint, Kind::WorkloadEndpoint, Kind::GlobalNetworkSet, Kind::NetworkSet];
         let all = kinds.into_iter().flat_map(|kind| objects.of_kind(kind));
         Names {
             policy,
@@ -59,12 +59,14 @@ impl<'a> Names<'a> {
     pub(super) fn is_endpoint(&self, address: IpAddr) -> bool {
         let is_workload = |owner: &AnyResource| owner.kind() == Kind::WorkloadEndpoint;
 
-        self.host(address).is_some() || self.owner(address, false).is_some_and(is_workload)
+        let is_block = false;
+        self.host(address).is_some() || self.owner(address, is_block).is_some_and(is_workload)
     }
 
     /// Whether a block, or a ban that the policy includes, has this address.
     pub(super) fn is_blocked(&self, address: IpAddr) -> bool {
-        self.owner(address, true).is_some()
+        let is_block = true;
+        self.owner(address, is_block).is_some()
     }
 
     fn has_blocked_source(&self, flow: &Flow) -> bool {
@@ -77,7 +79,7 @@ impl<'a> Names<'a> {
 
     /// Replaces the description of a flow.
     pub fn describe(&self, flow: &mut Flow, now: Time) {
-        // A restricted host can send any text.
+        // A restricted host can send any text, so discard a domain that is no valid DNS name.
         flow.domain.take_if(|name| !domain::is_name(name));
         // The host has evaluated the flow without the blocks.
         if flow.allowed_now && flow.direction != Direction::Outgoing && self.has_blocked_source(flow) {
@@ -85,20 +87,20 @@ impl<'a> Names<'a> {
         }
 
         let is_blocked = flow.decision.is(Check::Blocked);
-        let own = |direction| (flow.direction == direction).then(|| flow.host.clone());
+        let own_name_if = |direction| (flow.direction == direction).then(|| flow.host.clone());
         let time = |seconds_ago: u32| Time(now.0.saturating_sub(seconds_ago.into())).to_string();
         let policy = self.deciding_policy(flow);
 
         flow.description = Description {
-            client: own(Direction::Outgoing).or_else(|| Some(self.peer(flow.key.source, is_blocked))),
+            client: own_name_if(Direction::Outgoing).or_else(|| Some(self.peer(flow.key.source, is_blocked))),
             command: policy.and_then(as_command::of_policy),
-            destination_name: own(Direction::Incoming).or_else(|| self.name_of_server(flow)),
+            destination_name: own_name_if(Direction::Incoming).or_else(|| self.name_of_server(flow)),
             first: Some(time(flow.first_seconds_ago)),
             last: Some(time(flow.last_seconds_ago)),
             server: Some(self.server(flow)),
             server_address: self.server_address(flow),
             service: protocol_name(flow.key.protocol).or(service_at(&flow.key.service())).map(str::to_owned),
-            source_name: own(Direction::Outgoing).or_else(|| self.name(flow.key.source, is_blocked)),
+            source_name: own_name_if(Direction::Outgoing).or_else(|| self.name(flow.key.source, is_blocked)),
             why: Some(self.why(flow)),
             ..Description::default()
         };

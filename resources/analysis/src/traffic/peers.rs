@@ -71,6 +71,7 @@ impl<'a> PeerGroups<'a> {
             listening.get(host).is_some_and(|ports| ports.contains(&(flow.protocol, flow.port)))
         };
 
+        // Count the one-way flows as answered, and find the smallest group whose mesh each answered flow belongs to.
         let mut meshes = BTreeMap::new();
         for flow in &mut observation.flows {
             let peer = flow.peer.and_then(|address| self.policy.only_host_with(address));
@@ -78,21 +79,21 @@ impl<'a> PeerGroups<'a> {
             let has_listener = server.is_some_and(|server| listens(server, flow));
 
             // A stranger's packet to such a port proves nothing, because it needs no handshake.
-            let is_known_port = is_one_way(flow.protocol, flow.port)
+            let is_one_way_service = is_one_way(flow.protocol, flow.port)
                 && (flow.is_outgoing || (has_listener && !flow.is_stranger));
-            let is_between_hosts = flow.protocol == UDP && peer.is_some() && has_listener;
-            if flow.answered == 0 && (is_known_port || is_between_hosts) {
+            let is_udp_between_hosts = flow.protocol == UDP && peer.is_some() && has_listener;
+            if flow.answered == 0 && (is_one_way_service || is_udp_between_hosts) {
                 flow.answered = flow.attempts.max(1);
             }
 
             let is_mesh = |group: &&BTreeSet<&str>| {
-                let has_ends = [Some(host), peer]
+                let has_both_ends = [Some(host), peer]
                     .into_iter()
                     .all(|end| end.is_some_and(|end| group.contains(end) && listens(end, flow)));
                 let listeners = group.iter().filter(|member| listens(member, flow)).count();
                 let is_majority = 2 * listeners > group.len();
 
-                has_ends && is_majority
+                has_both_ends && is_majority
             };
             if flow.answered > 0
                 && let Some(group) = self.groups.iter().find(is_mesh)
@@ -101,6 +102,7 @@ impl<'a> PeerGroups<'a> {
             }
         }
 
+        // Expect a connection from and to each member of a mesh.
         for ((protocol, port, group), last) in meshes {
             let addresses = group.iter().filter_map(|member| self.address_of(member));
             for (peer, is_outgoing) in addresses.flat_map(|peer| [(peer, false), (peer, true)]) {

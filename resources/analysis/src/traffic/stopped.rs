@@ -96,6 +96,7 @@ impl StopCause {
         let mut denials = after.rules_about(packet, Action::Deny);
         let mut permissions = before.rules_about(packet, Action::Allow);
 
+        // A denial is added if its policy lacked it before, or if a changed list makes it match.
         let matched_before =
             |rule| before.rules_about(packet, Action::Deny).any(|(_, earlier)| earlier == rule);
         let is_added = |(place, rule)| {
@@ -117,7 +118,7 @@ fn can_use_lists(rule: &Rule) -> bool {
 }
 
 impl<'a> PolicyState<'a> {
-    /// The rules with this action in which a user names a packet.
+    /// The user's own rules that match the packet and have this action, each with its place in its policy.
     fn rules_about(
         self,
         packet: &Packet,
@@ -128,9 +129,9 @@ impl<'a> PolicyState<'a> {
             let rule = policy.rules_for(place.direction).get(place.index)?;
 
             // A bare Deny at the end of a manifest stands for all that its author has not thought of.
-            let is_default =
+            let is_catch_all =
                 *rule == Rule { action: Action::Deny, ..Rule::default() } && rule_of(policy).is_none();
-            (rule.action == action && !is_default && !is_shared(policy)).then_some((place, rule))
+            (rule.action == action && !is_catch_all && !is_shared(policy)).then_some((place, rule))
         })
     }
 

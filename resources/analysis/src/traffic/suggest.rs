@@ -213,21 +213,20 @@ impl Suggestion {
                     continue;
                 }
 
-                let usual = client.and_then(|client| scanners.get(&client));
-                match usual {
-                    _ if flow.is_needed(usual.copied()) => match place(flow) {
+                let scan_attempts = client.and_then(|client| scanners.get(&client)).copied();
+                let is_from_scanner = scan_attempts.is_some();
+                if flow.is_needed(scan_attempts) {
+                    match place(flow) {
                         Some(place) => placed.push((place, *flow)),
                         None => needed.push(*flow),
-                    },
-                    Some(_) => {}
-                    None => unanswered.extend(flow.peer.filter(|_| !flow.is_stranger).map(|peer| {
-                        let peer = name(&peer);
-                        format!(
-                            "{} {} {peer}",
-                            service(flow.protocol, flow.port),
-                            if flow.is_outgoing { "to" } else { "from" }
-                        )
-                    })),
+                    }
+                } else if !is_from_scanner
+                    && !flow.is_stranger
+                    && let Some(peer) = flow.peer
+                {
+                    let peer = name(&peer);
+                    let way = if flow.is_outgoing { "to" } else { "from" };
+                    unanswered.insert(format!("{} {way} {peer}", service(flow.protocol, flow.port)));
                 }
             }
         }
@@ -248,30 +247,7 @@ impl Suggestion {
         });
 
         // A rule that admits everybody needs a review.
-        let mut public = Vec::new();
-
-        let is_open = |peers: &EntityRule| {
-            peers.selector.is_empty()
-                && peers.nets.is_empty()
-                && peers.domains.is_empty()
-                && peers.interfaces.is_empty()
-        };
-
-        for (rules, way) in
-            [(&suggestion.ingress[..], "from"), (suggestion.egress.as_deref().unwrap_or_default(), "to")]
-        {
-            for SuggestedRule { rule, .. } in
-                rules.iter().filter(|open| is_open(&open.rule.source) && is_open(&open.rule.destination))
-            {
-                let words = rule
-                    .protocol
-                    .iter()
-                    .map(ToString::to_string)
-                    .chain(rule.destination.ports.iter().map(ToString::to_string));
-                public.push(format!("{} {way} everybody", words.collect::<Vec<_>>().join(" ")));
-            }
-        }
-
+        let public = suggestion.rules_for_everybody();
         suggestion.needs_review =
             !public.is_empty() || hosts.values().any(|observation| observation.incomplete);
         suggestion.note(
@@ -290,6 +266,29 @@ impl Suggestion {
         rules.retain(|suggested| !suggested.rule.has_domains());
         self.needs_review |= !names.is_empty();
         self.note("this client is too old for rules by name; upgrade it, or there is no rule for", names);
+    }
+
+    /// Describes each rule that admits everybody, such as `TCP 443 from everybody`.
+    fn rules_for_everybody(&self) -> Vec<String> {
+        let is_open = |peers: &EntityRule| {
+            peers.selector.is_empty()
+                && peers.nets.is_empty()
+                && peers.domains.is_empty()
+                && peers.interfaces.is_empty()
+        };
+        let egress = self.egress.as_deref().unwrap_or_default();
+
+        let mut public = Vec::new();
+        for (rules, way) in [(&self.ingress[..], "from"), (egress, "to")] {
+            for SuggestedRule { rule, .. } in rules {
+                if is_open(&rule.source) && is_open(&rule.destination) {
+                    let ports = rule.destination.ports.iter().map(ToString::to_string);
+                    let words = rule.protocol.iter().map(ToString::to_string).chain(ports);
+                    public.push(format!("{} {way} everybody", words.collect::<Vec<_>>().join(" ")));
+                }
+            }
+        }
+        public
     }
 
     /// Adds a note with the command for each recent flow that the suggested rules cannot admit.
@@ -341,7 +340,9 @@ fn scanners(hosts: &BTreeMap<String, Observation>) -> BTreeMap<IpAddr, u64> {
     for observation in hosts.values() {
         let mut by_peer = BTreeMap::<IpAddr, Vec<&Observed>>::new();
         for flow in &observation.flows {
-            flow.peer.iter().for_each(|peer| by_peer.entry(*peer).or_default().push(flow));
+            if let Some(peer) = flow.peer {
+                by_peer.entry(peer).or_default().push(flow);
+            }
         }
         for (peer, flows) in by_peer {
             let Some(attempts) = Observed::scan_attempts(flows.into_iter()) else { continue };
@@ -430,10 +431,8 @@ fn rules(groups: Vec<Group<'_>>) -> Vec<SuggestedRule> {
     let mut rules = Vec::new();
     for ((peers, protocol, r#type), ports) in &by_peers {
         for ports in ports.chunks(ITEMS_MAX) {
-            let (name, flows) = (
-                ProtocolName::ALL.iter().find(|name| name.number() == *protocol),
-                ports.iter().flat_map(|(_, flows)| flows),
-            );
+            let name = ProtocolName::ALL.iter().find(|name| name.number() == *protocol);
+            let flows = ports.iter().flat_map(|(_, flows)| flows);
             let mut rule = Rule::new(Action::Allow);
             rule.protocol = Some(name.map_or(Protocol::Number(*protocol), |name| Protocol::Name(*name)));
             rule.icmp = r#type.map(|r#type| Icmp { r#type: r#type.try_into().ok(), code: None });
@@ -446,6 +445,8 @@ fn rules(groups: Vec<Group<'_>>) -> Vec<SuggestedRule> {
                 (peers.selector.clone(), peers.nets.iter().map(IpNet::to_string).collect());
             other.domains.clone_from(&peers.domains);
             other.interfaces.clone_from(&peers.interfaces);
+
+            // Consecutive ports become one range. ICMP has no ports, and the port 0 stands for a protocol without any.
             let ranges = ports
                 .chunk_by(|one, next| one.0 + 1 == next.0)
                 .filter(|range| r#type.is_none() && range[0].0 != 0);
@@ -475,12 +476,13 @@ fn group<'f>(
         unwanted.iter().copied().filter(|address| !addresses.contains(address)).collect();
     let mut left: Vec<IpAddr> = addresses.into_iter().collect();
     let labels = labels(names, &mut left, &forbidden);
-    if flows.iter().any(|flow| flow.peer.is_none())
-        || left.iter().filter(|address| is_public(**address)).count() > PUBLIC_PEERS_MAX
-    {
+    let is_public_port = flows.iter().any(|flow| flow.peer.is_none())
+        || left.iter().filter(|address| is_public(**address)).count() > PUBLIC_PEERS_MAX;
+    if is_public_port {
         return vec![(Peers::default(), flows)];
     }
 
+    // Each group takes its flows out of `flows`: first the groups with labels, and then those with networks.
     let mut take =
         |has: &dyn Fn(IpAddr) -> bool| flows.extract_if(.., |flow| flow.peer.is_some_and(has)).collect();
     let mut groups = Vec::new();
@@ -541,6 +543,8 @@ fn labels(
 
     candidates
         .retain(|_, candidate| candidate.seen_objects * 2 > candidate.objects && !candidate.has_forbidden);
+
+    // Choose the best label, remove its addresses from the other labels, and repeat.
     let mut chosen = Vec::new();
     loop {
         // A set can have many more addresses than were seen. Of equal labels, that of the user reads better.
