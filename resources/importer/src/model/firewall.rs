@@ -65,6 +65,7 @@ pub(crate) struct Base {
     pub(crate) hook: Hook,
     pub(crate) priority: i32,
     pub(crate) is_nat: bool,
+    /// Whether the policy of the chain is to drop.
     pub(crate) drops: bool,
 }
 
@@ -266,6 +267,7 @@ impl Condition {
     /// A match of a field, without the values that no imported packet has.
     pub(crate) fn field(family: Family, field: Field, values: Ranges) -> Condition {
         let values = match field {
+            // The model has one protocol `PING` for the ICMP of both IP versions.
             Field::Protocol if values.has(family.select(PING, ICMP_V6)) => {
                 Ranges::union([&values, &Ranges::of([PING])])
             }
@@ -348,8 +350,10 @@ pub(crate) fn note_about_set(name: &str, is_empty: bool) -> String {
 /// Our nearest limit for `rate` packets in a unit of time such as `min`, of which `burst` can come at once.
 pub(crate) fn limit(rate: u32, unit: &str, burst: u32) -> Option<Limit> {
     let units = [("second", 1), ("minute", 60), ("hour", 3_600), ("day", 86_400)];
-    let (_, period): (_, u64) = units.into_iter().find(|(name, _)| name.starts_with(unit))?;
+    let (_, unit_seconds): (_, u64) = units.into_iter().find(|(name, _)| name.starts_with(unit))?;
     let (rate, burst) = (u64::from(rate), u64::from(burst));
-    let seconds = (burst * period).div_ceil(rate.max(1)).clamp(1, 86_400);
-    format!("{}/{seconds}s", rate * seconds / period).parse().ok()
+
+    // The window is the time in which the rate refills one burst: 6 a minute with a burst of 3 becomes `3/30s`.
+    let seconds = (burst * unit_seconds).div_ceil(rate.max(1)).clamp(1, 86_400);
+    format!("{}/{seconds}s", rate * seconds / unit_seconds).parse().ok()
 }

@@ -51,17 +51,19 @@ pub(crate) fn has_exceptions_from_policy(table: &Table) -> bool {
     let networks = networks(std::slice::from_ref(table));
     let is_at_bridge = |condition: &Match| matches!(condition, Match::Arriving(name) | Match::Leaving(name) if networks.has_bridge(name));
     // ufw forwards responses and pings on every host.
-    let is_no_connection = |condition: &Condition| match condition {
+    let admits_no_new_connection = |condition: &Condition| match condition {
         Condition::During(phases) => phases.iter().all(|phase| *phase == Phase::Response),
         Condition::In(Field::Protocol, numbers) => Ranges::of([PING, ICMP_V6]).covers(numbers),
         _ => false,
     };
 
+    // Search the chain with Docker's policy, and all chains that it reaches, for a rule that accepts.
     let mut seen = BTreeSet::new();
     let mut pending = Vec::from_iter(table.chains.get(POLICY_CHAIN));
     while let Some(chain) = pending.pop() {
         for rule in chain.rules.iter().filter(|rule| rule.owner.is_none()) {
-            if rule.conditions.iter().any(is_no_connection) || matches(rule).iter().any(is_at_bridge) {
+            if rule.conditions.iter().any(admits_no_new_connection) || matches(rule).iter().any(is_at_bridge)
+            {
                 continue;
             }
             match &rule.target {
@@ -102,6 +104,7 @@ fn is_source_nat(words: &[&str], networks: &Networks, has_docker: bool) -> bool 
 fn matches(rule: &Rule) -> Vec<Match> {
     let words = words(rule);
     let is_flag = |word: &str| word == "!" || word.starts_with('-');
+    // Each option is one chunk with its negation and its values, such as `! -i docker0`.
     let options = words.chunk_by(|word, next| *word == "!" || !is_flag(next));
 
     let read = |option: &[&str]| match *option {

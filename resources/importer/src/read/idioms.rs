@@ -14,10 +14,12 @@ pub(super) fn recognise(tables: &mut [Table]) {
     tables.iter_mut().for_each(docker::remove_own_rules);
     docker::mark_rules(tables);
 
-    let mut other_lists = BTreeSet::new();
+    // Collect the lists of `-m recent` that are no rate limit.
+    let mut non_limit_lists = BTreeSet::new();
     for table in tables.iter() {
         for chain in table.chains.values() {
-            other_lists.extend(lists_that_are_no_limit(chain).map(|list| (table.family, list.to_owned())));
+            non_limit_lists
+                .extend(lists_that_are_no_limit(chain).map(|list| (table.family, list.to_owned())));
         }
     }
 
@@ -29,7 +31,7 @@ pub(super) fn recognise(tables: &mut [Table]) {
             }
             for rule in &mut chain.rules {
                 if let Some(Recent::Counts { list, .. }) = &rule.recent
-                    && other_lists.contains(&(table.family, list.clone()))
+                    && non_limit_lists.contains(&(table.family, list.clone()))
                 {
                     rule.conditions.retain(|condition| !matches!(condition, Condition::Rate { .. }));
                     rule.conditions.push(Condition::Unknown);
@@ -39,8 +41,9 @@ pub(super) fn recognise(tables: &mut [Table]) {
     }
 }
 
-/// A list of `-m recent` is a rate limit only if each rule that counts its hits has a partner that records the same packets, and the
-/// other way round. Otherwise it is a ban list or port knocking, which other packets fill.
+/// The lists of `-m recent` that this chain uses as a ban list or for port knocking.
+///
+/// In a rate limit, one rule records packets, and a partner counts the same packets. A rule without a partner makes its list no limit.
 fn lists_that_are_no_limit(chain: &Chain) -> impl Iterator<Item = &str> {
     let rules = &chain.rules;
     let using_lists = Vec::from_iter((0..rules.len()).filter(|position| rules[*position].recent.is_some()));
@@ -66,6 +69,7 @@ fn is_limit(rules: &[Rule], recording: usize, counting: usize) -> bool {
         // The packet itself is the first hit, so a count of one would deny everybody.
         rules[recording].target == Target::Continue && *hits > 1
     } else {
+        // The count comes first. No rule between the two may decide about the packet before it is recorded.
         let passes_packets_on = |rule: &Rule| rule.target == Target::Continue || rule.recent.is_some();
         rules[counting + 1..recording].iter().all(passes_packets_on)
     }

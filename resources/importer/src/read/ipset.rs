@@ -24,7 +24,10 @@ impl Sets {
             Some(file) => Some(file),
             None => Input::of_program(system, "ipset", &["save"])?,
         };
-        let mut sets = input.map_or(Ok(Sets::default()), |input| Sets::parse(&input))?;
+        let mut sets = match input {
+            Some(input) => Sets::parse(&input)?,
+            None => Sets::default(),
+        };
 
         // A set that a rule changes has no permanent content.
         let words = Vec::from_iter(rules.text.split_whitespace());

@@ -77,17 +77,17 @@ pub(super) fn read_file(system: &dyn System, input: &Input, firewall: &mut Firew
 
     let name = input.path.file_name().unwrap_or_default().to_string_lossy();
     let has_ipv6_name = NAMES.iter().any(|[_, ipv6]| name.contains(ipv6));
-    let named = if has_ipv6_name { Family::V6 } else { Family::V4 };
+    let family = if has_ipv6_name { Family::V6 } else { Family::V4 };
 
     let other_name = |[ipv4, ipv6]: [&str; 2]| {
-        input.beside(&named.select(name.replace(ipv4, ipv6), name.replace(ipv6, ipv4)))
+        input.beside(&family.select(name.replace(ipv4, ipv6), name.replace(ipv6, ipv4)))
     };
     let others: Vec<_> = NAMES.into_iter().map(other_name).filter(|path| *path != input.path).collect();
     let other = Input::find(system, &others)?;
-    for (input, family) in [(Some(input), named), (other.as_ref(), named.select(Family::V6, Family::V4))] {
-        if let Some(input) = input {
-            add_file(system, input, input, family, firewall)?;
-        }
+
+    add_file(system, input, input, family, firewall)?;
+    if let Some(other) = &other {
+        add_file(system, other, other, family.select(Family::V6, Family::V4), firewall)?;
     }
     Ok(())
 }
@@ -112,6 +112,7 @@ impl Reader<'_> {
         }
 
         for mut line in input.lines() {
+            // `iptables-save -c` puts counters such as `[12:3456]` before each rule.
             if line.text.starts_with('[')
                 && let Some((_counters, rule)) = line.text.split_once(']')
             {
@@ -137,11 +138,12 @@ impl Reader<'_> {
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
 
         // One file can have the rules of both versions.
-        if words.contains(&self.family.select("-6", "-4")) {
+        let (own_version, other_version) = self.family.select(("-4", "-6"), ("-6", "-4"));
+        if words.contains(&other_version) {
             return Ok(());
         }
 
-        match words.strip_prefix(&[self.family.select("-4", "-6")]).unwrap_or(&words) {
+        match words.strip_prefix(&[own_version]).unwrap_or(&words) {
             [] => {}
             ["COMMIT"] => self.table = None,
             [table] if table.starts_with('*') => self.open(&table[1..])?,
@@ -199,6 +201,7 @@ impl Reader<'_> {
         Ok(())
     }
 
+    /// Creates a chain if it is missing, and sets its policy. The policy `-` changes nothing.
     fn declare(&mut self, name: &str, policy: &str) -> Result<(), String> {
         self.table()?.chains.entry(name.to_owned()).or_default();
         match (&mut self.chain(name)?.base, policy) {
@@ -235,6 +238,7 @@ impl Reader<'_> {
         Ok(&mut self.firewall.tables[position])
     }
 
+    /// A chain of the open table. A built-in chain is created at its first use.
     fn chain(&mut self, name: &str) -> Result<&mut Chain, String> {
         let table = self.table()?;
         let Some(hook) = Hook::parse(name) else {

@@ -3,6 +3,8 @@
 //! Neither program can read all of such a table. The JSON of nft has only the names of iptables' extensions, without their values.
 //! `iptables-save` prints a rule of nft without the parts that it does not know, such as a set of addresses, or refuses the table.
 //! So nft provides the chains and the order of their rules, and the output of iptables counts only for the rules that it has written.
+//!
+//! An *extension* is a match or a target of iptables that nftables only wraps (`xt` in the JSON), such as `-m recent`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -73,18 +75,18 @@ pub(super) fn read(
     // The table is mixed. Read all of it from nft, and then replace the rules that iptables has written and printed.
     let mut printed = iptables.rules_by_handle(saved, &listing.objects, &mut firewall.notes);
     translate_extensions(system, &full_name, &mut listing, &printed);
-    let count = firewall.tables.len();
+    let first_new_table = firewall.tables.len();
     nft::read(&listing, &[], firewall)?;
     docker::mark_rules(&mut firewall.tables);
 
-    for table in &mut firewall.tables[count..] {
+    for table in &mut firewall.tables[first_new_table..] {
         let is_shared = !printed.is_empty()
             || table.has_policy_of_docker()
             || table.rules().any(|rule| rule.owner.is_some());
         for chain in table.chains.values_mut() {
             replace_rules(&mut chain.rules, &mut printed);
         }
-        if let (true, Backend::Nft(text)) = (is_shared, &table.backend) {
+        if is_shared && let Backend::Nft(text) = &table.backend {
             table.backend = Backend::Shared(text.clone());
         }
     }
@@ -128,7 +130,9 @@ impl Iptables<'_> {
             // Only the position connects the two listings, and a program can add a rule between them.
             let Some(chain) = chain.filter(|chain| chain.rules.len() == listed.len()) else { continue };
             for (object, rule) in listed.into_iter().zip(chain.rules) {
-                if let (true, Some(handle)) = (is_of_iptables(object), object["handle"].as_u64()) {
+                if is_of_iptables(object)
+                    && let Some(handle) = object["handle"].as_u64()
+                {
                     rules.insert(handle, Rule { handle: Some(handle), ..rule });
                 }
             }
@@ -171,6 +175,7 @@ fn has_only_iptables(objects: &[Value]) -> bool {
         "chain" => {
             let name = content["name"].as_str().unwrap_or_default();
             let hook = content["hook"].as_str().map(str::to_uppercase);
+            // In iptables, a built-in chain has the name of its hook, and no other chain has a hook.
             hook.as_deref() == Hook::parse(name).map(|_| name)
         }
         _ => false,
@@ -223,6 +228,7 @@ fn translate_extensions(
     let is_translated = |name: &Value| TRANSLATED_EXTENSIONS.split(' ').any(|known| name == known);
     let texts = nft::texts_by_handle(&listing.text);
 
+    // Write a script that has the same chains, and the text of each rule that needs a translation.
     let mut script = vec![format!("add table {table}")];
     for chain in listing.objects.iter().filter_map(|object| object["chain"]["name"].as_str()) {
         script.push(format!("add chain {table} {chain}"));
@@ -247,6 +253,7 @@ fn translate_extensions(
         return;
     }
 
+    // When nft loads that text, it lists native statements in place of the extensions.
     let script = Vec::from_iter(script.into_iter().map(|text| Origin { text, ..Origin::default() }));
     let Ok(translated) = nft_script::load(system, &script) else { return };
     let translated = Vec::from_iter(translated.objects.iter().filter_map(|object| object.get("rule")));

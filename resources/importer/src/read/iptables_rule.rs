@@ -63,7 +63,8 @@ pub(super) fn parse(
     notes: &mut BTreeSet<String>,
 ) -> Result<Rule, String> {
     let parser = Parser { flags: flags(words)?, family, names };
-    if names.services.is_some() {
+    let is_from_file = names.services.is_some();
+    if is_from_file {
         parser.refuse_placeholders()?;
     }
 
@@ -79,14 +80,16 @@ pub(super) fn parse(
         }
     }
 
-    // A damaged option can be the target.
+    // If the rule has no target, the unknown option may be a mistyped `-j`.
     if rule.has_unknown_match() && parser.flag(&["-j", "--jump", "-g", "--goto"]).is_none() {
         rule.target = Target::Unknown;
     }
 
     if let Some(name) = parser.value(&["--match-set"]) {
         rule.owner = owner_of(name);
-        if let (None, Some(addresses)) = (rule.owner, names.sets.get(family, name)) {
+        if rule.owner.is_none()
+            && let Some(addresses) = names.sets.get(family, name)
+        {
             notes.insert(note_about_set(name, addresses.is_empty()));
         }
     }
@@ -259,8 +262,8 @@ impl<'a> Parser<'a> {
     }
 
     fn ports(&self, text: &str) -> Option<Ranges> {
-        let named = self.flag(&["-p", "--protocol", "--proto"]).filter(|flag| !flag.is_negated)?;
-        if WITH_PORTS.contains(&protocol(named.values.first()?)?) {
+        let protocol_flag = self.flag(&["-p", "--protocol", "--proto"]).filter(|flag| !flag.is_negated)?;
+        if WITH_PORTS.contains(&protocol(protocol_flag.values.first()?)?) {
             list(text, |item| self.port_range(item))
         } else {
             None
@@ -316,11 +319,7 @@ fn flags<'a>(words: &[&'a str]) -> Result<Vec<Flag<'a>>, String> {
     let (mut flags, mut is_negated) = (Vec::<Flag<'a>>::new(), false);
     for word in words.iter().copied() {
         match flags.last_mut() {
-            Some(last)
-                if last.values.is_empty() && (last.name == "--comment" || last.name.ends_with("-prefix")) =>
-            {
-                last.values.push(word)
-            }
+            Some(last) if awaits_free_text(last) => last.values.push(word),
             _ if word == "!" => is_negated = true,
             _ if word.starts_with('-') => {
                 let mut parts = word.splitn(2, '=');
@@ -344,6 +343,11 @@ fn flags<'a>(words: &[&'a str]) -> Result<Vec<Flag<'a>>, String> {
         }
     }
     Ok(flags)
+}
+
+/// Whether the next word is the text of a comment or of a log prefix, even if it begins with `-` or is `!`.
+fn awaits_free_text(flag: &Flag<'_>) -> bool {
+    flag.values.is_empty() && (flag.name == "--comment" || flag.name.ends_with("-prefix"))
 }
 
 fn protocol(name: &str) -> Option<u8> {

@@ -74,6 +74,7 @@ pub(super) fn read(all: &Listing, script: &[Origin], firewall: &mut Firewall) ->
             _ => &[],
         };
 
+        // Cut the text of this table out of the whole listing.
         let start = format!("table {name} {{");
         let lines =
             all.text.lines().skip_while(|line| !line.starts_with(&start)).take_while(|line| *line != "}");
@@ -172,7 +173,8 @@ fn add_rules(
     firewall: &mut Firewall,
 ) -> Result<(), String> {
     let texts = texts_by_handle(listing);
-    let (matcher, mut count, mut searches) = (Matcher::new(family, objects), 0, 0);
+    let matcher = Matcher::new(family, objects);
+    let (mut count, mut searches) = (0, 0);
     for object in objects.iter().filter_map(|object| object.get("rule")) {
         let (chain, table) = (word(object, "chain"), table_of(object));
         let handle = object["handle"].as_u64();
@@ -186,6 +188,8 @@ fn add_rules(
 
         let mut origin = Origin { place: format!("table {table}, chain {chain}"), text };
         let rules = nft_rule::parse(&object["expr"], &matcher);
+
+        // A message will quote an unknown rule, so find its line in the user's file.
         let is_unknown = |rule: &Rule| rule.target == Target::Unknown || rule.has_unknown_match();
         if searches < SEARCHES_MAX && rules.iter().any(is_unknown) {
             searches += 1;
@@ -200,7 +204,8 @@ fn add_rules(
         let owner = owner_of_chain(word(object, "table"), chain);
         for (name, is_empty) in matcher.sets_in(&origin.text) {
             // A file has the whole content of its sets, unless they are empty.
-            if owner.is_none() && (is_empty || script.is_empty()) {
+            let is_live = script.is_empty();
+            if owner.is_none() && (is_empty || is_live) {
                 firewall.notes.insert(note_about_set(name, is_empty));
             }
         }

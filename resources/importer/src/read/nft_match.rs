@@ -40,13 +40,18 @@ impl Test<'_> {
     fn is_negated(self) -> bool {
         ["!=", "!"].contains(&self.operator)
     }
+
+    /// Whether the operator is `<`, `<=`, `>` or `>=`.
+    fn is_ordering(self) -> bool {
+        self.operator.starts_with(['<', '>'])
+    }
 }
 
 impl Matcher {
     /// Collects the sets and maps among the JSON objects of a table.
     pub(super) fn new(family: Family, table: &[Value]) -> Matcher {
         let statements = table.iter().filter_map(|object| object["rule"]["expr"].as_array()).flatten();
-        let filled: BTreeSet<&str> = statements
+        let filled_by_rules: BTreeSet<&str> = statements
             .filter_map(|statement| statement["set"]["set"].as_str().or(statement["map"]["map"].as_str()))
             .collect();
 
@@ -61,7 +66,7 @@ impl Matcher {
 
             let expires = set["flags"].to_string().contains("timeout") || set.get("timeout").is_some();
             if !expires
-                && !filled.contains(&*name)
+                && !filled_by_rules.contains(&*name)
                 && let Ok(elements) = Option::<Vec<Expression<'static>>>::deserialize(&set["elem"])
             {
                 sets.insert(name, elements.unwrap_or_default());
@@ -180,7 +185,8 @@ impl Matcher {
         mask: Option<&Expression<'_>>,
         test: Test<'_>,
     ) -> Vec<Condition> {
-        if self.family.select(["ip6", "icmpv6"], ["ip", "icmp"]).contains(&protocol) {
+        let is_of_other_family = self.family.select(["ip6", "icmpv6"], ["ip", "icmp"]).contains(&protocol);
+        if is_of_other_family {
             return vec![Condition::fixed(false)];
         }
 
@@ -206,6 +212,7 @@ impl Matcher {
             }
             ("ether", "type", None) => self.meta(MetaKey::Protocol, test),
             ("tcp", "flags", _) => self.tcp_flags(mask, test),
+            // The model has no fragments, so this field is always 0.
             ("ip", "frag-off", Some(Expression::Number(0x1fff | 0x3fff))) => self.constant("", test),
             _ => None,
         };
@@ -287,7 +294,7 @@ impl Matcher {
                 _ => return None,
             }
         }
-        (!test.operator.starts_with(['<', '>'])).then(|| Condition::fixed(is_named != test.is_negated()))
+        (!test.is_ordering()).then(|| Condition::fixed(is_named != test.is_negated()))
     }
 
     fn field(&self, field: Field, test: Test<'_>) -> Option<Condition> {
@@ -307,6 +314,7 @@ impl Matcher {
         }
     }
 
+    /// The values on the right side of a match. Those of a named set are converted only once.
     fn set(&self, field: Field, value: &Expression<'_>) -> Option<Ranges> {
         let name = if let Expression::String(text) = value { text.strip_prefix('@') } else { None };
         if let Some(known) = name.and_then(|name| self.known.borrow().get(name).cloned()) {
@@ -323,7 +331,7 @@ impl Matcher {
 
     fn names<'a>(&'a self, test: Test<'a>) -> Option<Vec<&'a str>> {
         let names = self.elements(test.value)?.into_iter().map(flag_names).collect::<Option<Vec<_>>>()?;
-        (!test.operator.starts_with(['<', '>'])).then(|| names.concat())
+        (!test.is_ordering()).then(|| names.concat())
     }
 }
 

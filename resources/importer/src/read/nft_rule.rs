@@ -59,7 +59,10 @@ fn alternatives(kind: &str, statement: &Value, matcher: &Matcher) -> Option<Vec<
             fixed_source(content, matcher).map_or(Target::Modify, |source| Target::Masquerade(Some(source))),
         ),
         "masquerade" | "ct helper" | "ct timeout" | "flow" | "dup" => then(Target::Modify),
-        "limit" => when(vec![rate(content, true)?]),
+        "limit" => {
+            let is_shared = true;
+            when(vec![rate(content, is_shared)?])
+        }
         "meter" => meter(&content["key"], &content["stmt"], family)?,
         "set" if matcher.has_state(content["set"].as_str()?) => return None,
         "set" if content["stmt"].as_array().is_none_or(|all| all.len() == 1) => {
@@ -73,6 +76,7 @@ fn alternatives(kind: &str, statement: &Value, matcher: &Matcher) -> Option<Vec<
             };
             Rule { conditions: vec![implied], ..then(Target::Deny { rejects: true }) }
         }
+        // A translation for the other IP version does nothing.
         "dnat" | "redirect" if content["family"] == family.select("ip6", "ip") => Rule::default(),
         "dnat" | "redirect" => then(Target::Translate(translation(content, matcher)?)),
         _ => then(target(&Verdict::deserialize(statement).ok()?)),
@@ -116,9 +120,12 @@ fn meter(key: &Value, statement: &Value, family: Family) -> Option<Rule> {
         return None;
     }
 
-    let mut conditions = vec![Condition::fixed(!key.contains(family.select("\"ip6\"", "\"ip\"")))];
+    let is_of_other_family = key.contains(family.select("\"ip6\"", "\"ip\""));
+    let mut conditions = vec![Condition::fixed(!is_of_other_family)];
     if !statement.is_null() && statement.get("counter").is_none() {
-        conditions.push(rate(statement.get("limit")?, !key.contains("saddr") || key.contains("\"&\""))?);
+        // Sources share a limit if the key lacks their address, or masks it.
+        let is_shared = !key.contains("saddr") || key.contains("\"&\"");
+        conditions.push(rate(statement.get("limit")?, is_shared)?);
     }
     Some(when(conditions))
 }
@@ -135,7 +142,7 @@ fn rate(content: &Value, is_shared: bool) -> Option<Condition> {
 fn fixed_source(content: &Value, matcher: &Matcher) -> Option<u128> {
     let is_plain = content.as_object()?.keys().all(|key| ["addr", "family"].contains(&key.as_str()));
 
-    translation(content, matcher).filter(|_| is_plain)?.address
+    if is_plain { translation(content, matcher)?.address } else { None }
 }
 
 fn translation(content: &Value, matcher: &Matcher) -> Option<Translation> {

@@ -48,9 +48,11 @@ pub(super) fn with_includes(system: &dyn System, input: &Input) -> Result<Vec<Or
 }
 
 impl Script {
+    /// Adds the lines of `input`, and replaces each include by the lines of its files. `main` is the file that the user has named.
     fn add(&mut self, system: &dyn System, main: &Input, input: &Input, depth: usize) -> Result<(), String> {
         for mut line in input.lines() {
             line.text = without_comment(&line.text).to_owned();
+            // The parts at even positions are outside of quotes.
             let parts: Vec<&str> = line.text.split('"').map(str::trim).collect();
             let pattern = match parts[..] {
                 [""] => continue,
@@ -82,7 +84,8 @@ impl Script {
 /// The files of an include. A relative path begins at the main file, or else in `/etc`.
 fn find(system: &dyn System, main: &Input, pattern: &str) -> Result<Vec<PathBuf>, String> {
     let name = pattern.rsplit('/').next().unwrap_or(pattern);
-    if pattern.contains(['?', '[']) || pattern.matches('*').count() > usize::from(name.contains('*')) {
+    let stars_max = usize::from(name.contains('*'));
+    if pattern.contains(['?', '[']) || pattern.matches('*').count() > stars_max {
         return Err("a path can have one * in its last part; import the live rules without -f".to_owned());
     }
 

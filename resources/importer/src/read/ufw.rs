@@ -34,10 +34,12 @@ pub(super) fn read(system: &dyn System, named: Input, firewall: &mut Firewall) -
     }
 
     for family in Family::ALL {
-        let (six, mut inputs) = (family.select("", "6"), Vec::new());
-        if family == Family::V6
-            && !defaults.setting("IPV6").is_some_and(|value| value.eq_ignore_ascii_case("yes"))
-        {
+        let six = family.select("", "6");
+        let is_disabled = family == Family::V6
+            && !defaults.setting("IPV6").is_some_and(|value| value.eq_ignore_ascii_case("yes"));
+
+        let mut inputs = Vec::new();
+        if is_disabled {
             inputs.push(Input::new(&defaults.path, CLOSED));
         } else {
             let places = |part: &str| {
@@ -48,7 +50,10 @@ pub(super) fn read(system: &dyn System, named: Input, firewall: &mut Firewall) -
             let before = find(system, &places("before"), "that it admits only ping", firewall)?;
             inputs.push(before.unwrap_or_else(|| usual_before(family)));
             inputs.extend(find(system, &places("after"), "that it has no rules", firewall)?);
-            if named.has_line(&[":ufw6-"]) == (family == Family::V6) {
+
+            // The user's rules come from the named file, or for the other IP version from the file beside it.
+            let is_family_of_named = named.has_line(&[":ufw6-"]) == (family == Family::V6);
+            if is_family_of_named {
                 inputs.push(Input::new(&named.path, &named.text));
             } else {
                 inputs.extend(find(system, &places("user")[..1], "that it has no rules", firewall)?);
@@ -91,7 +96,8 @@ pub(super) fn add_comments(system: &dyn System, live: &mut Firewall) -> Result<(
     Ok(())
 }
 
-/// The first of `places` that exists. Adds a note if that is not the file beside the named one, or if `assumption` must replace it.
+/// The first of `places` that exists. Adds a note if it is outside the folder of the first place. If none exists, the note says that
+/// the import assumes `assumption`.
 fn find(
     system: &dyn System,
     places: &[PathBuf],

@@ -39,6 +39,15 @@ struct Zone<'a> {
     line_starts: Vec<usize>,
 }
 
+/// Why a zone is in the script.
+#[derive(Clone, Copy, PartialEq)]
+enum Role {
+    /// The user has named its file.
+    Named,
+    /// It is firewalld's default zone, and gets all packets that the named zone does not get.
+    Default,
+}
+
 /// The script for a zone. If the zone is only for some clients, the script also has the default zone for the others.
 pub(super) fn script(
     system: &dyn System,
@@ -48,14 +57,15 @@ pub(super) fn script(
     let mut script: Vec<Origin> = Input::new("firewalld", FRAME).lines().collect();
     let mut note = "Only this zone is read, and counts for all interfaces".to_owned();
     let mut services = service_names(input);
-    if Zone::new(system, input, "named", &mut script).add(false)? {
+    let is_bound = Zone::new(system, input, "named", &mut script).add(Role::Named)?;
+    if is_bound {
         let settings = Input::find(
             system,
             &[input.beside("../firewalld.conf"), "/etc/firewalld/firewalld.conf".into()],
         )?;
         let name = settings.as_ref().and_then(|settings| settings.setting("DefaultZone")).unwrap_or("public");
         let default = find(system, input, "zones", name)?;
-        Zone::new(system, &default, "other", &mut script).add(true)?;
+        Zone::new(system, &default, "other", &mut script).add(Role::Default)?;
         services.extend(service_names(&default));
         note = format!(
             "Only this zone is read, and for other clients the default zone {}",
@@ -123,7 +133,7 @@ impl<'a> Zone<'a> {
     }
 
     /// Adds the chains and rules of the zone. Returns whether it is bound to interfaces or sources, and so is only for some clients.
-    fn add(mut self, is_default: bool) -> Result<bool, String> {
+    fn add(mut self, role: Role) -> Result<bool, String> {
         let document = parse(self.input, "zone")?;
         let zone = document.root_element();
         for hook in HOOKS {
@@ -147,7 +157,7 @@ impl<'a> Zone<'a> {
         self.end(zone)?;
         self.rules.sort_by_key(|(priority, allows, _)| (*priority, *allows));
         self.script.extend(self.rules.drain(..).map(|(_, _, line)| line));
-        if is_default || !is_bound {
+        if role == Role::Default || !is_bound {
             self.dispatch(zone, "", "");
         }
         Ok(is_bound)
@@ -277,8 +287,9 @@ impl<'a> Zone<'a> {
         };
 
         for alternative in alternatives {
-            let (ipv4, ipv6) = (alternative.starts_with("ip "), alternative.starts_with("ip6 "));
-            if !(ipv4 && is_ipv6 || ipv6 && matches.contains("nfproto ipv4")) {
+            let is_of_other_family = (alternative.starts_with("ip ") && is_ipv6)
+                || (alternative.starts_with("ip6 ") && matches.contains("nfproto ipv4"));
+            if !is_of_other_family {
                 self.rule(node, "input", priority, format!("{matches}{alternative} {action}"));
             }
         }
@@ -325,6 +336,7 @@ impl<'a> Zone<'a> {
         Ok(header)
     }
 
+    /// Collects a rule of the zone, which `add` sorts by priority. In contrast, `push` writes its line into the script at once.
     fn rule(&mut self, node: Node<'_, '_>, hook: &str, priority: i32, rule: String) {
         let line = Origin {
             place: self.place(node),
@@ -383,7 +395,10 @@ fn find(system: &dyn System, zone: &Input, kind: &str, name: &str) -> Result<Inp
 }
 
 fn parse<'a>(input: &'a Input, root: &str) -> Result<Document<'a>, String> {
-    let (path, mut levels) = (input.path.display(), 0_usize);
+    let path = input.path.display();
+
+    // Check the depth before the parser recurses into the elements.
+    let mut levels = 0_usize;
     for tag in input.text.split('<').skip(1) {
         if tag.starts_with('/') {
             levels = levels.saturating_sub(1);

@@ -52,7 +52,8 @@ pub(super) fn of_iptables(table: &Table, converted: &Converted) -> String {
 /// The kept rules of a table, as a new table for `nft -f`. Empty if it has none. `parts` has the table once for each IP version, and
 /// `listing` is its text, which is copied without the other rules.
 pub(super) fn of_nft(parts: &[&Table], listing: &str, converted: &Converted) -> String {
-    let (name, modifying) = (parts[0].name.trim_end_matches(SUFFIX), modifying_chains(parts, converted));
+    let name = parts[0].name.trim_end_matches(SUFFIX);
+    let modifying = modifying_chains(parts, converted);
 
     // A table such as `bridge filter` has no chains in the model, and is kept as a whole.
     let is_below_ip = parts[0].chains.is_empty();
@@ -67,6 +68,7 @@ pub(super) fn of_nft(parts: &[&Table], listing: &str, converted: &Converted) -> 
     };
     let omitted: BTreeSet<u64> = rules().filter(is_left_out).filter_map(|rule| rule.handle).collect();
 
+    // Copy the listing line by line. `chain` is the chain that the current line is in.
     let (mut body, mut chain) = (String::new(), None);
     for line in listing.lines().skip(1) {
         let (line, handle) = line.rsplit_once(" # handle ").unwrap_or((line, ""));
@@ -75,12 +77,10 @@ pub(super) fn of_nft(parts: &[&Table], listing: &str, converted: &Converted) -> 
         } else if line == "\t}" {
             chain = None;
         } else if !is_below_ip {
-            // The other chains stay empty, because verdict maps and jumps name them.
+            // A chain without kept rules is emptied but stays declared, because verdict maps and jumps name it.
             let is_omitted = handle.parse().is_ok_and(|handle| omitted.contains(&handle));
-            if chain.is_some_and(|chain| !modifying.contains(chain))
-                || is_omitted
-                || line.starts_with("\tflags ")
-            {
+            let is_in_other_chain = chain.is_some_and(|chain| !modifying.contains(chain));
+            if is_in_other_chain || is_omitted || line.starts_with("\tflags ") {
                 continue;
             }
             body += &format!("{}\n", without_drops(&by_names(line)));

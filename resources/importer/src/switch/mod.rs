@@ -58,13 +58,17 @@ impl Switch {
         let converted = &BTreeSet::from_iter(converted.iter().map(|nat| nat.origin.clone()));
         let mut switch =
             Switch { folder: folder.to_owned(), converted: converted.clone(), ..Switch::default() };
+
+        // The tables with one backend share a script: all tables of one iptables program, or both IP versions of a table of nftables.
         for parts in firewall.tables.chunk_by(|one, next| one.backend == next.backend) {
             let (program, text) = match &parts[0].backend {
                 Backend::Iptables(program) => (
                     program.as_str(),
                     parts.iter().map(|table| kept::of_iptables(table, converted)).collect(),
                 ),
-                Backend::Nft(listing) if is_replaced(firewall, &parts[0]) || is_kept(firewall, &parts[0]) => {
+                Backend::Nft(listing)
+                    if is_replaced(firewall, &parts[0]) || was_saved_earlier(firewall, &parts[0]) =>
+                {
                     ("nft", kept::of_nft(&Vec::from_iter(parts), listing, converted))
                 }
                 Backend::Shared(listing) => ("nft", kept::of_nft(&Vec::from_iter(parts), listing, converted)),
@@ -115,7 +119,7 @@ impl Switch {
         }
 
         // Keep the old rules from returning at the next boot.
-        let count = self.steps.len();
+        let earlier_steps = self.steps.len();
         for (file, unit) in SAVED_RULES {
             if Input::find(system, &[file])?.is_some()
                 && system.run("systemctl", &["is-enabled", unit], "").is_ok()
@@ -124,7 +128,8 @@ impl Switch {
             }
         }
 
-        if has_own_iptables && self.steps.len() == count {
+        let has_disabled_unit = self.steps.len() > earlier_steps;
+        if has_own_iptables && !has_disabled_unit {
             self.comment("If a script or a unit loads the rules of iptables at boot, remove it.");
         }
         if firewall.has_chain("sshguard") {
@@ -202,7 +207,7 @@ impl Switch {
     fn open_iptables(&mut self, firewall: &Firewall) -> bool {
         let has_ufw = firewall.has_chain("ufw-user-input");
 
-        let mut has_own = false;
+        let mut has_denials_outside_ufw = false;
         for table in &firewall.tables {
             let script = match &table.backend {
                 Backend::Iptables(_) => denials::sed_script(table, &self.converted),
@@ -220,16 +225,18 @@ impl Switch {
                 let load = self.add_script("off", "nft", &script);
                 self.step(load);
             }
-            has_own |= !has_ufw || denials::denying_rules(table).any(|(chain, _)| !chain.starts_with("ufw"));
+            has_denials_outside_ufw |=
+                !has_ufw || denials::denying_rules(table).any(|(chain, _)| !chain.starts_with("ufw"));
         }
-        has_own
+        has_denials_outside_ufw
     }
 
     /// Adds the steps that delete the replaced tables of nftables. If another program has rules in a table, only the user's base chains go.
     fn delete_tables(&mut self, firewall: &Firewall) {
+        // The unit of nftables must be disabled too, if the user has loaded rules with nft.
         let is_of_nft = |(_, rule): (&str, &Rule)| !rule.origin.text.starts_with("-A ");
         let mut shared = firewall.tables.iter().filter(|table| matches!(table.backend, Backend::Shared(_)));
-        let mut has_own = shared.any(|table| denials::denying_rules(table).any(is_of_nft));
+        let mut has_nft_rules_of_user = shared.any(|table| denials::denying_rules(table).any(is_of_nft));
 
         for table in firewall.tables.iter().filter(|table| is_replaced(firewall, table)) {
             let name = &table.name;
@@ -245,10 +252,10 @@ impl Switch {
                     .collect();
             }
             self.step(format!("nft {}", quoted(&commands.join("; "))));
-            has_own |= !name.contains("firewalld");
+            has_nft_rules_of_user |= !name.contains("firewalld");
         }
 
-        if has_own {
+        if has_nft_rules_of_user {
             self.commented_step(
                 "systemctl disable nftables",
                 "Do not stop it, which would delete the tables of all programs.",
@@ -370,7 +377,7 @@ fn is_replaced(firewall: &Firewall, table: &Table) -> bool {
 }
 
 /// Whether an earlier switch has saved this table, so that the new file needs it too.
-fn is_kept(firewall: &Firewall, table: &Table) -> bool {
+fn was_saved_earlier(firewall: &Firewall, table: &Table) -> bool {
     let Some(original) = table.name.strip_suffix(kept::SUFFIX) else { return false };
     !firewall.tables.iter().any(|other| other.name == original && is_replaced(firewall, other))
 }

@@ -3,6 +3,8 @@
 //! In a list of decisions the first match wins, but commands have a fixed precedence. A packet meets the `deny` rules, then the ordered
 //! policy, then the `allow` rules with a limit, and then the other `allow` rules. So "allow 10.0.0.7, then deny 10.0.0.0/24" cannot be two
 //! commands. Such decisions are left for the ordered policy.
+//!
+//! A *decision* is a set of packets with a verdict.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -69,9 +71,9 @@ impl Commands {
                 overriding.overlapping(&decision.packets).any(|later| later.verdict != decision.verdict)
             };
 
-            let is_of_nat =
+            let is_admitted_by_nat =
                 decision.verdict == Verdict::ALLOW && nat.admits(direction, family, &decision.packets);
-            let is_command = !needs_order && (is_of_nat || has_flags(&decision.packets, route));
+            let is_command = !needs_order && (is_admitted_by_nat || has_flags(&decision.packets, route));
             if !is_command || decision.verdict != Verdict::ALLOW {
                 overriding.push(decision.clone());
             }
@@ -83,8 +85,11 @@ impl Commands {
             decision.verdict != Verdict::ALLOW || !nat.admits(direction, family, &decision.packets)
         });
 
+        // Add them to a copy, so that nothing changes if there are too many commands.
         let mut extended = self.clone();
-        taken.iter().rev().for_each(|decision| extended.add(decision, family, direction));
+        for decision in taken.iter().rev() {
+            extended.add(decision, family, direction);
+        }
         if extended.all.len() > COMMANDS_MAX {
             return decisions;
         }
@@ -146,16 +151,17 @@ impl Commands {
         lists: &mut Lists,
         batch: &mut BatchSpec,
     ) {
-        for (key, others) in self.all {
+        for (key, peers) in self.all {
             let is_complete = |family: Family| {
-                others[family as usize].contains(&family.addresses())
+                peers[family as usize].contains(&family.addresses())
                     || key.servers.as_ref().is_some_and(|(own, _)| *own != family)
             };
-            let mut other = None;
-            if !Family::ALL.into_iter().all(is_complete) {
-                other =
-                    Some(Family::ALL.map(|family| words(family, &others[family as usize], lists)).concat());
-            }
+            let is_for_any_peer = Family::ALL.into_iter().all(is_complete);
+            let other = if is_for_any_peer {
+                None
+            } else {
+                Some(Family::ALL.map(|family| words(family, &peers[family as usize], lists)).concat())
+            };
             let own = Some(vec![batch.to.clone()]);
             let servers = key.servers.map(|(family, servers)| words(family, &[servers], lists));
 

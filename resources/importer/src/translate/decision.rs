@@ -149,10 +149,11 @@ impl Decisions {
             let keys = [Some(key(packets, field)?), None];
             Some(keys.map(|key| positions.get(&key).map_or(&[][..], Vec::as_slice)))
         });
-        let mut candidates = match lists.min_by_key(|[narrow, wide]| narrow.len() + wide.len()) {
-            Some(shortest) => shortest.concat(),
-            None => (0..self.all.len()).collect(),
-        };
+        let mut candidates =
+            match lists.min_by_key(|[same_key, without_key]| same_key.len() + without_key.len()) {
+                Some(shortest) => shortest.concat(),
+                None => (0..self.all.len()).collect(),
+            };
 
         candidates.sort();
         candidates
@@ -221,5 +222,6 @@ pub(super) fn reached<'a>(
 fn key(packets: &Packets, field: Field) -> Option<u128> {
     let (first, last) = packets[field].bounds()?;
     let shift = if field == Field::Port { 0 } else { 8 };
-    (first >> shift == last >> shift).then_some(first >> shift)
+    let (first_block, last_block) = (first >> shift, last >> shift);
+    (first_block == last_block).then_some(first_block)
 }

@@ -1,5 +1,7 @@
 //! The places where the imported rules differ from the other firewall on purpose, and the notes that tell the user about them. For example,
 //! ufw's rule for mDNS is left out if nothing listens on its port.
+//!
+//! A *route* is the packets of one direction and IP version, and a *decision* is a set of packets with a verdict.
 
 use appliance_resources::Message;
 use appliance_resources::address::Ranges;
@@ -31,10 +33,9 @@ pub(super) fn apply(
         Direction::Incoming => omit_unused_multicast(route, decisions, findings),
         Direction::Outgoing => {
             let queries = route.packets.with_port(UDP, DNS_PORT);
-            if reached(decisions.iter().filter(|one| one.packets.overlaps(&queries)), &queries)
-                .into_iter()
-                .any(Decision::denies)
-            {
+            let overlapping = decisions.iter().filter(|one| one.packets.overlaps(&queries));
+            let denies_dns = reached(overlapping, &queries).into_iter().any(Decision::denies);
+            if denies_dns {
                 findings.note("Outgoing DNS is always open: over UDP to any server, and over TCP to the resolvers of the host.");
             }
         }
@@ -123,7 +124,8 @@ fn omit_dhcp(route: &Route<'_>, decisions: &mut Vec<Decision>) {
         if let Some(port) = dhcp.source {
             packets[Field::SourcePort] = Ranges::of([port]);
         }
-        if route.direction == if dhcp.is_ingress { Direction::Incoming } else { Direction::Outgoing } {
+        let direction = if dhcp.is_ingress { Direction::Incoming } else { Direction::Outgoing };
+        if route.direction == direction {
             decisions.retain(|decision| !packets.covers(&decision.packets));
         }
     }
@@ -133,10 +135,8 @@ fn omit_dhcp(route: &Route<'_>, decisions: &mut Vec<Decision>) {
 fn omit_unused_multicast(route: &Route<'_>, decisions: &mut Vec<Decision>, findings: &mut Findings) {
     let Some(used) = &route.host.udp_ports else { return };
     for (name, port) in MULTICAST_SERVICES.into_iter().filter(|(_, port)| !used.contains(port)) {
-        let (packets, count) = (
-            route.packets.with_port(UDP, port).with(Field::Destination, multicast(route.family)),
-            decisions.len(),
-        );
+        let packets = route.packets.with_port(UDP, port).with(Field::Destination, multicast(route.family));
+        let count = decisions.len();
         decisions.retain(|decision| !(decision.allows() && packets.covers(&decision.packets)));
         if decisions.len() < count {
             findings.note(format!(

@@ -122,15 +122,16 @@ pub(super) fn base_chains<'a>(
 /// Leaves out the decisions that no packet reaches. The last decision of the input must match all packets, and the last one of the result
 /// does so too.
 pub(super) fn reachable(decisions: Vec<Decision>) -> Vec<Decision> {
-    let (Some(last), mut earlier) = (decisions.last().cloned(), Decisions::default()) else {
-        return decisions;
-    };
+    let Some(last) = decisions.last().cloned() else { return decisions };
+
+    let mut earlier = Decisions::default();
     for decision in decisions {
         if !earlier.covers(&decision.packets) {
             earlier.push(decision);
         }
     }
 
+    // If the final decision was unreachable, the one that ends the list is widened to all packets in its place.
     let mut decisions = earlier.into_vec();
     if let Some(end) = decisions.last_mut() {
         end.packets = last.packets;
@@ -151,7 +152,8 @@ fn resolve_doubts(decisions: Vec<Decision>, findings: &mut Findings) -> Vec<Deci
         };
 
         if decision.doubt.is_some() || decision.verdict == Verdict::Unknown {
-            if !is_followed_by(decision.verdict) && !earlier.covers(&decision.packets) {
+            let is_without_effect = is_followed_by(decision.verdict) || earlier.covers(&decision.packets);
+            if !is_without_effect {
                 findings.unknown.insert(decision.doubt.unwrap_or(decision.origin));
             }
             continue;

@@ -94,7 +94,7 @@ fn translate_with(
     for family in Family::ALL {
         let route = |direction| Route::of_all(host, family, direction);
         let published = Published::find(firewall, &route(Direction::Incoming), &mut findings)?;
-        for (direction, first) in
+        for (direction, of_published) in
             DIRECTIONS.into_iter().zip([published.incoming, Vec::new(), published.forwarded])
         {
             let mut decisions = hooks::decide(firewall, &route(direction), &mut findings)?;
@@ -106,7 +106,7 @@ fn translate_with(
                 ));
             }
             differences::apply(firewall, &route(direction), &mut decisions, &mut findings)?;
-            all[direction as usize][family as usize] = [first, decisions].concat();
+            all[direction as usize][family as usize] = [of_published, decisions].concat();
         }
     }
 
@@ -130,6 +130,7 @@ fn express(
     host: &Host,
     findings: &mut Findings,
 ) -> Result<(ProtectSpec, BatchSpec, Vec<ConvertedNat>), String> {
+    // Take out the blocks and the clients of SSH.
     let [incoming, _, forwarded] = &mut all;
     let mut batch = BatchSpec {
         to: host.to.clone(),
@@ -139,6 +140,7 @@ fn express(
     let mut protect = ProtectSpec::default();
     let failsafe = ssh::choose_clients(incoming, host, &mut protect, findings);
 
+    // Keep only the decisions that differ from the default of each direction.
     let mut filters: [[Filter; 2]; 3] = Default::default();
     for (direction, both) in DIRECTIONS.into_iter().zip(all) {
         let is_closed = direction == Direction::Incoming
@@ -156,16 +158,17 @@ fn express(
     }
     let nat = Conversion::new(firewall, host, &filters, findings)?;
 
+    // A decision becomes a command if possible, and otherwise an ordered rule.
     let mut commands = Commands::default();
     let mut lists = Lists::new(host.to.clone());
     for (direction, mut both) in DIRECTIONS.into_iter().zip(filters) {
         let state = if both[0].is_closed { "closed" } else { "open" };
-        let both = Family::ALL.map(|family| {
+        let needing_order = Family::ALL.map(|family| {
             let needed = std::mem::take(&mut both[family as usize].decisions);
             commands.take(needed, &Route::of_all(host, family, direction), &nat, findings)
         });
 
-        let rules = ordered::rules(&both, direction, &mut lists);
+        let rules = ordered::rules(&needing_order, direction, &mut lists);
         match direction {
             Direction::Incoming => batch.ingress = rules,
             Direction::Outgoing => (batch.egress, protect.outgoing) = (rules, Some(state.to_owned())),

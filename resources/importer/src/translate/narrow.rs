@@ -37,6 +37,7 @@ pub(super) fn denials_without_order(
         return None;
     }
 
+    // Deny what a later decision allows, without what an earlier one allows.
     let mut denied = Vec::new();
     for common in allowing.iter().rev().filter_map(|later| later.packets.and(&denial.packets)) {
         let mut parts = vec![common.clone()];
@@ -50,8 +51,8 @@ pub(super) fn denials_without_order(
     }
 
     let is_command = |packets: &Packets| {
-        let is_named = |field: Field| interfaces::widened(&packets[field]) == packets[field];
-        has_flags(packets, route) && is_named(Field::Arriving) && is_named(Field::Leaving)
+        let has_no_negation = |field: Field| interfaces::widened(&packets[field]) == packets[field];
+        has_flags(packets, route) && has_no_negation(Field::Arriving) && has_no_negation(Field::Leaving)
     };
     if denied.len() > DENIALS_MAX || !denied.iter().all(is_command) {
         return None;

@@ -68,10 +68,10 @@ fn rules_for(decision: &Decision, family: Family, direction: Direction, lists: &
     let mut destinations = ends(packets, [Field::Destination, Field::Port, Field::Leaving], family, lists);
 
     // A forwarded rule names an outgoing interface, because it would otherwise match the connections to the host itself too.
-    for end in
-        destinations.iter_mut().filter(|end| direction == Direction::Forwarded && end.interfaces.is_empty())
-    {
-        end.interfaces.push(ANY.to_owned());
+    if direction == Direction::Forwarded {
+        for end in destinations.iter_mut().filter(|end| end.interfaces.is_empty()) {
+            end.interfaces.push(ANY.to_owned());
+        }
     }
 
     let mut rules = Vec::new();
@@ -117,7 +117,10 @@ fn ends(
     family: Family,
     lists: &mut Lists,
 ) -> Vec<EntityRule> {
-    let (all, mut end) = (Packets::all(family), EntityRule::default());
+    let all = Packets::all(family);
+
+    // The addresses, or for a negation those that are excluded.
+    let mut end = EntityRule::default();
     if packets[address] != all[address] {
         let (named, nets, selector) = if is_negation(family, &packets[address]) {
             (all[address].without(&packets[address]), &mut end.not_nets, &mut end.not_selector)
@@ -130,6 +133,7 @@ fn ends(
         }
     }
 
+    // One copy for each chunk of ports, and then of each copy one for each chunk of interfaces.
     let mut ends = vec![end.clone()];
     if packets[port] != all[port] {
         let ports: Vec<Port> = packets[port]

@@ -3,6 +3,9 @@
 //! The other firewall filters these packets after the translation, when they go to port 80 of the container. A protected host filters them
 //! before it, as incoming packets for its port 8080. So the packets of each DNAT rule are followed through the other firewall, and the
 //! verdicts become decisions about the original address and port.
+//!
+//! A *route* is a set of packets with their direction and phase, and a *decision* is a set of packets with a verdict. The *owner* of a rule
+//! is the program that maintains it, such as Docker.
 
 use std::collections::BTreeMap;
 
@@ -69,6 +72,7 @@ impl Published {
     ) -> Result<(), String> {
         let (family, destinations) = (arrival.family, &nat.packets[Field::Destination]);
         let mut own = arrival.host.network.links().filter_map(|(_, net)| family.number(net.addr()));
+        // A rule that matches the address 0 names no particular destination.
         let is_at_host = destinations.has(0_u8) || own.any(|address| destinations.has(address));
 
         // A program's rules for other addresses are those of services, as in Kubernetes, which change all the time.
@@ -80,6 +84,7 @@ impl Published {
         let is_forwarded = route.direction == Direction::Forwarded;
         let mut decisions = hooks::decide(firewall, &route, findings)?;
 
+        // A port that a program publishes bypasses the rules for the host. Close the chosen ports, and report the others.
         if let Some(publisher) = nat.owner()
             && is_forwarded
             && !is_on_loopback(nat, family)
@@ -206,9 +211,11 @@ fn translated_route<'a>(arrival: &Route<'a>, nat: &Decision, to: Translation) ->
         translated: BTreeMap::new(),
         ..arrival.clone()
     };
-    route
-        .translated
-        .extend(to.ports.filter(|(first, last)| first == last).map(|(port, _)| (Field::Port, port)));
+    if let Some((first, last)) = to.ports
+        && first == last
+    {
+        route.translated.insert(Field::Port, first);
+    }
 
     let Some(number) = to.address else { return route };
     route.translated.insert(Field::Destination, number);
@@ -219,19 +226,19 @@ fn translated_route<'a>(arrival: &Route<'a>, nat: &Decision, to: Translation) ->
 
     route.direction = Direction::Forwarded;
     let mut leaving = network.leaving(None, address, address).first().map(|name| (*name).to_owned());
-    // Docker does not translate for its bridges, whose containers reach the port through its proxy.
+
+    // Docker does not translate for its bridges, whose containers reach the port through its proxy. So if its rule excludes only such
+    // bridges, the port counts as published at all interfaces.
     let excepted = interfaces::patterns(&nat.packets[Field::Arriving].complement());
 
-    // The rules can come from a file of a host with other routes, so the bridge that the rule excludes counts as the way out.
-    if nat.owner().is_some()
-        && excepted.iter().all(|name| {
-            Bridge::of(name).is_some() || network.has_containers(name) || Some(name) == leaving.as_ref()
-        })
-    {
+    let is_container_bridge = |name: &String| {
+        Bridge::of(name).is_some() || network.has_containers(name) || Some(name) == leaving.as_ref()
+    };
+    if nat.owner().is_some() && excepted.iter().all(is_container_bridge) {
         route.packets[Field::Arriving] = Ranges::all();
     }
 
-    // A file can come from a host with other routes.
+    // The rules can come from a file of a host with other routes, so the bridge that the rule excludes counts as the way out.
     if nat.owner().is_some()
         && let Some((_, rest)) = nat.origin.text.split_once("! -i ")
     {

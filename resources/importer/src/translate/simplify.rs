@@ -29,9 +29,12 @@ pub(super) fn simplify(
     if route.direction == Direction::Incoming {
         defaults.push(Decision::new(all.with(Field::Protocol, Ranges::of([PING])), Verdict::ALLOW));
     }
+
+    // Removing a negation adds decisions, so those without effect are left out both before and after that step.
     let mut later = Decisions::from_iter(defaults.clone());
     for decision in needed(decisions, &defaults, route, findings).into_iter().rev() {
-        add_without_negation(&mut later, decision, all, 0, findings)?;
+        let depth = 0;
+        add_without_negation(&mut later, decision, all, depth, findings)?;
     }
     Ok(merge::neighbours(needed(later.into_reversed(), &defaults, route, findings)))
 }
@@ -67,17 +70,18 @@ fn needed(
             different.retain(|next| !narrow::is_forged_by_container(&decision, next, route, findings));
         }
 
-        let protocols = Ranges::union(different.iter().map(|next| &next.packets[Field::Protocol]));
+        // Omit the decision if no later one differs. Otherwise narrow a denial to the packets for which one does.
+        let disputed_protocols = Ranges::union(different.iter().map(|next| &next.packets[Field::Protocol]));
         if !is_worth_keeping(&decision, route.direction, &earlier, &later) {
             let narrower = [&ping, &transport]
                 .into_iter()
-                .find(|narrower| decision.denies() && narrower.covers(&protocols));
-            let is_reduced = protocols.is_empty()
+                .find(|narrower| decision.denies() && narrower.covers(&disputed_protocols));
+            let is_reduced = disputed_protocols.is_empty()
                 || narrower.is_some_and(|narrower| !narrower.covers(&decision.packets[Field::Protocol]));
             if is_reduced && decision.verdict == (Verdict::Deny { rejects: true }) {
                 findings.note("Connections that no rule names are dropped, and not rejected.");
             }
-            if protocols.is_empty() {
+            if disputed_protocols.is_empty() {
                 continue;
             }
             if let Some(denials) = narrow::denials_without_order(&decision, &different, &earlier, route) {

@@ -65,12 +65,13 @@ pub(super) fn choose_clients(
     }
 
     let any = vec!["any".to_owned()];
-    let admitted = clients.from.clone();
+    let before_reduction = clients.from.clone();
     protect.ssh_on = Some(if is_everywhere { any.clone() } else { interfaces::patterns(&clients.on) });
     protect.ssh_from = Some(if is_for_all { any } else { clients.reduce(findings) });
 
     // If the networks are only a part of the clients, the rule for all of them is easier to read than one for the rest.
-    (clients.from == admitted).then_some(clients)
+    let names_all_clients = clients.from == before_reduction;
+    names_all_clients.then_some(clients)
 }
 
 /// Finds the clients at the interface that people most likely use, and adds the other interfaces that admit the same clients.
@@ -82,6 +83,7 @@ fn at_some_interfaces(incoming: &[Vec<Decision>; 2], host: &Host) -> Option<Clie
 
     let uplinks = Family::ALL.map(|family| host.network.routing.uplinks(family)).concat();
     let mut candidates = Vec::from_iter(BTreeSet::from_iter(named.chain(present)));
+    // Uplinks come first, and the bridges of guests last.
     candidates.sort_by_key(|name| (Bridge::of(name).is_some(), !uplinks.contains(&name.as_str())));
     candidates.truncate(CANDIDATES_MAX);
 
@@ -125,6 +127,7 @@ impl Clients {
     /// The clients that reach SSH at all of the interfaces `on`. With several open SSH ports, these are the clients that reach each of them.
     fn find(incoming: &[Vec<Decision>; 2], host: &Host, on: Ranges) -> Option<Clients> {
         let mut clients = Clients { ports: Vec::new(), on, from: Family::ALL.map(Family::addresses) };
+        // Narrow the clients port by port. A port that admits none of them is left out.
         for port in &host.ssh_ports {
             let from = Family::ALL.map(|family| {
                 let mut logins =
@@ -134,6 +137,7 @@ impl Clients {
                 let broadcasts = Ranges::of(
                     broadcasts.filter_map(|(_, net)| family.number(net.broadcast())).chain([u32::MAX.into()]),
                 );
+                // A login goes to a unicast address.
                 logins[Field::Destination] =
                     family.addresses().without(&multicast(family)).without(&broadcasts);
                 admitted(&incoming[family as usize], &logins).and(&clients.from[family as usize])

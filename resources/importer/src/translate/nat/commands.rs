@@ -57,16 +57,19 @@ pub(super) fn of_forward(
     if rule.is_doubtful {
         return None;
     }
-    let masqueraded = || masquerading.iter().flat_map(|rule| &rule.pieces);
-    let with_own_address =
+    let masqueraded_pieces = || masquerading.iter().flat_map(|rule| &rule.pieces);
+    let pieces_without_fixed_source =
         || masquerading.iter().filter(|rule| rule.source.is_none()).flat_map(|rule| &rule.pieces);
 
     let mut parts = Vec::new();
     for piece in &rule.pieces {
         let family = piece.family;
         let (address, port) = target(piece)?;
-        let publics =
-            if is_at_host(piece, masqueraded(), host) { vec![None] } else { named_addresses(piece, host)? };
+        let publics = if is_at_host(piece, masqueraded_pieces(), host) {
+            vec![None]
+        } else {
+            named_addresses(piece, host)?
+        };
 
         for packets in allowed[family as usize].parts_of(piece) {
             if packets[Field::Destination] != piece.packets[Field::Destination]
@@ -82,7 +85,8 @@ pub(super) fn of_forward(
             // The forward masquerades its clients if the other firewall does that after the translation.
             let translated = Piece { family, packets: packets.clone(), to: piece.to }.translated(host);
             let masquerades = translated.is_some_and(|after| {
-                with_own_address().any(|piece| piece.family == family && piece.packets.covers(&after.packets))
+                pieces_without_fixed_source()
+                    .any(|piece| piece.family == family && piece.packets.covers(&after.packets))
             });
             for public in publics.iter().copied() {
                 let action = Action::Forward { public, address, port, masquerades };
@@ -121,16 +125,17 @@ pub(super) fn of_masquerading(
             && piece.packets[Field::Arriving] == Ranges::all()
     };
 
-    let is_unusable = |source| {
+    let is_unusable_source = |source| {
         host.includes_other_hosts
             || check_source(source, &[], &[]).is_err()
             || rule.pieces.iter().any(has_all_sources)
     };
 
-    if rule.is_doubtful || rule.precedes_unknown || rule.source.is_some_and(is_unusable) {
+    if rule.is_doubtful || rule.precedes_unknown || rule.source.is_some_and(is_unusable_source) {
         return None;
     }
 
+    // Take the allowed packets of each piece, except pings, and except those to the targets of DNAT or from Docker's bridges.
     let mut parts = Vec::new();
     for piece in &rule.pieces {
         let family = piece.family;
@@ -163,7 +168,7 @@ pub(super) fn of_masquerading(
     }
 
     // `masquerade` has flags for interfaces, sources and a few excepted destinations, but not for protocols or ports.
-    let names_only_path = |part: &Part| {
+    let fits_flags = |part: &Part| {
         let all = Packets::all(part.family);
         let unnamed = [Field::Protocol, Field::Port, Field::SourcePort];
 
@@ -178,11 +183,11 @@ pub(super) fn of_masquerading(
             )
             .covers(&packets)
         };
-        let has_exception = is_negation(part.family, &part.packets[Field::Destination])
+        let can_name_exception = is_negation(part.family, &part.packets[Field::Destination])
             && part.exception().len() <= NAT_SOURCES_MAX;
 
         unnamed.into_iter().all(|field| part.packets[field] == all[field])
-            && part.excepted_packets().is_none_or(|packets| has_exception && allows_exception(packets))
+            && part.excepted_packets().is_none_or(|packets| can_name_exception && allows_exception(packets))
     };
     if !host.network.forwards_ipv4 {
         // Such a rule has no effect now. As a command, it would switch forwarding on and make the host a relay for everybody.
@@ -199,7 +204,7 @@ pub(super) fn of_masquerading(
                 .to_owned(),
         );
     }
-    parts.iter().all(|part| names_only_path(part) && has_few_sources(part)).then_some(parts)
+    parts.iter().all(|part| fits_flags(part) && has_few_sources(part)).then_some(parts)
 }
 
 /// Whether the commands for `rules[index]` leave each packet to the same rule as before. `converted` has the parts of the later rules.
@@ -255,6 +260,7 @@ impl Part {
 
 /// The commands for the parts of one rule. Parts that differ only in their clients or their IP version become one command.
 pub(super) fn specs(parts: &[Part], rule: &NatRule, host: &Host) -> Vec<NatSpec> {
+    // Group the sources of each IP version by all other flags of their command.
     let mut clients: BTreeMap<_, [Ranges; 2]> = BTreeMap::new();
     for part @ Part { family, packets, action } in parts {
         let ports = if *action == Action::Masquerade { None } else { services::names(packets) };
@@ -325,6 +331,7 @@ fn target(piece: &Piece) -> Option<(Option<IpAddr>, Option<u16>)> {
         None => None,
     };
 
+    // A redirect to the host itself must change the port.
     let is_valid = address.map_or(port.is_some(), |address| check_target(address, &[]).is_ok());
     is_valid.then_some((address, port))
 }

@@ -77,7 +77,8 @@ impl Conversion {
 
             let hides_clients =
                 |part: &Part| matches!(part.action, Action::Forward { masquerades: true, .. });
-            if !parts.as_ref().is_some_and(|parts| parts.iter().all(hides_clients)) {
+            let masquerades_itself = parts.as_ref().is_some_and(|parts| parts.iter().all(hides_clients));
+            if !masquerades_itself {
                 left_to_masquerading.extend(rule.pieces.iter().filter_map(|piece| piece.translated(host)));
             }
             conversion.add(rule, parts, Direction::Incoming, host, notes, findings);
@@ -85,7 +86,7 @@ impl Conversion {
 
         let forwarded = filters[Direction::Forwarded as usize].each_ref().map(Allowed::new);
 
-        // Whether a rule can be converted depends on the later ones.
+        // Whether a masquerading rule can be converted depends on the later ones, so they are read from the end.
         let mut converted = Vec::from_iter(masquerading.iter().map(|_| None));
         let mut all_notes = vec![BTreeSet::new(); masquerading.len()];
         for (index, rule) in masquerading.iter().enumerate().rev() {

@@ -105,7 +105,7 @@ fn find(firewall: &Firewall, host: &Host, direction: Direction, hook: Hook) -> R
         for (table, chain, base) in
             hooks::base_chains(firewall, &route, hook).into_iter().filter(|(.., base)| base.is_nat)
         {
-            // Programs such as Docker translate in the same way for their own guests, whichever rule comes first.
+            // Leave out the masquerading of programs such as Docker. Its order relative to the user's rules does not matter.
             let mut decisions = walk::flatten(&route, table, chain, base, findings)?;
             decisions.retain(|decision| {
                 decision.owner().is_none() || !matches!(decision.verdict, Verdict::Masquerade(_))
@@ -145,12 +145,12 @@ fn find(firewall: &Firewall, host: &Host, direction: Direction, hook: Hook) -> R
                     && decision.verdict == Verdict::Unknown
                     && decision.owner().is_none()
                 {
-                    rules
-                        .iter_mut()
-                        .for_each(|rule| rule.precedes_unknown |= rule.overlaps(family, &decision.packets));
+                    for rule in &mut rules {
+                        rule.precedes_unknown |= rule.overlaps(family, &decision.packets);
+                    }
                 }
 
-                // Masquerading hides nothing here, because `commands::keeps_order` decides which of two such rules gets a packet.
+                // A masquerading rule takes no packets from the later ones. `commands::keeps_order` checks the order of such rules.
                 if !masquerades {
                     earlier.push(decision);
                 }
