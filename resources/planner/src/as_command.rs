@@ -343,10 +343,11 @@ fn explained(changes: Vec<Change>, now: Time) -> (Vec<String>, Vec<Change>) {
     let (groups, mut others) = grouped(changes);
     let mut lines = Vec::new();
     for (subject, Group { before, after, is_unprotected, changes }) in groups {
-        // A list that only loses its URL or one of its parts is still in force.
-        let is_partial = subject.is_list()
-            && changes.iter().all(|change| change.key.kind == Kind::ListSource)
-            || matches!(subject, Subject::Host(_)) && !is_unprotected;
+        // The subject is still in force if only some of its objects are deleted.
+        let loses_only_url =
+            subject.is_list() && changes.iter().all(|change| change.key.kind == Kind::ListSource);
+        let stays_protected = matches!(subject, Subject::Host(_)) && !is_unprotected;
+        let is_partial = loses_only_url || stays_protected;
         match (after, subject.removal()) {
             (Some(line), _) if !is_unprotected => lines.push(line.replacing(before.as_ref()).text(now)),
             (_, Some(removal)) if !is_partial => lines.push(quoted_words(removal)),
@@ -367,8 +368,9 @@ pub fn of_rule(rule: &Rule, direction: PolicyType, hosts: &Peers) -> Option<Rule
     }
 
     let on = if other.interfaces.is_empty() { None } else { Some(other.interfaces.clone()) };
-    let (own, other) = (Some(hosts.values()), if peers.is_empty() { None } else { Some(peers) });
-    let (from, to) = if is_outgoing { (own, other) } else { (other, own) };
+    let own = Some(hosts.values());
+    let peers = if peers.is_empty() { None } else { Some(peers) };
+    let (from, to) = if is_outgoing { (own, peers) } else { (peers, own) };
     let ports = Ports::of_rule(rule)?.iter().map(Ports::to_string).collect();
     Some(RuleSpec { ports, from, to, on, out: is_outgoing, ..RuleSpec::default() })
 }
@@ -389,6 +391,7 @@ fn grouped(mut changes: Vec<Change>) -> (BTreeMap<Subject, Group>, Vec<Change>) 
         };
         let group = groups.entry(subject).or_default();
         group.is_unprotected |= change.key.kind == Kind::HostEndpoint && !change.exists;
+        // On each side of the change, join the options of the group's objects to one line.
         for (joined, line) in [(&mut group.before, &change.before), (&mut group.after, &change.after)] {
             match (joined.as_mut(), line) {
                 // Both objects of a whole address have the same line.
@@ -508,7 +511,8 @@ fn list_subject(list: &str, object: &AnyResource, is_blocked: bool) -> Subject {
 /// The value of `--for` for the remaining seconds. The stored end was rounded up, so this rounds down to whole hours or minutes if they are
 /// close.
 fn rounded_duration(seconds: u64) -> String {
-    let unit = [3_600, 60].into_iter().find(|unit| seconds >= *unit && seconds % unit <= seconds / 50 + 2);
+    let tolerance = seconds / 50 + 2;
+    let unit = [3_600, 60].into_iter().find(|unit| seconds >= *unit && seconds % unit <= tolerance);
     duration(seconds - seconds % unit.unwrap_or(1))
 }
 

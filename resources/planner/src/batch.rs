@@ -101,6 +101,7 @@ impl Batch {
             ..spec
         });
 
+        // The policies of each tier are numbered from 1. Those of an earlier import that get no new content remain in `unused`.
         let mut unused = source.list(Kind::GlobalNetworkPolicy, &format!("{IMPORTED}={id}"))?;
         for (spec, number) in own.zip(1..).chain(forwarded.zip(1..)) {
             let name =

@@ -91,7 +91,8 @@ pub(crate) fn block(
     let stored = source.get(&key)?;
     let mut spec = GlobalNetworkSetSpec { nets: vec![text.clone()] };
     if let Some(stored) = &stored {
-        let (Some(earlier), true) = (stored.block(), entries(stored).any(|known| known == net)) else {
+        let has_net = entries(stored).any(|known| known == net);
+        let Some(earlier) = stored.block().filter(|_| has_net) else {
             return Err(format!("{key} exists, and is no block of {text}; rename or delete it").into());
         };
         let earlier_end = Time::of(&earlier.metadata.annotations);
@@ -99,7 +100,8 @@ pub(crate) fn block(
             // The ban of one host becomes a ban of all hosts, and must not get shorter.
             end = earlier_end;
         } else if lasts(earlier_end, end) {
-            let mut result = ResultLine::new(ResultAction::Block, text, false).until(earlier_end);
+            let is_changed = false;
+            let mut result = ResultLine::new(ResultAction::Block, text, is_changed).until(earlier_end);
             if end.is_some() && earlier_end.is_none() {
                 // The user has asked for an end, so the result says that there is none.
                 result.periods.push(ResultPeriod::default());
@@ -115,7 +117,8 @@ pub(crate) fn block(
     metadata.annotations.remove(ONLY_ON);
     Purpose::Block { end }.mark(&mut metadata);
     plan.put(GlobalNetworkSet { metadata, spec }.into(), stored.as_ref());
-    plan.report(ResultLine::new(ResultAction::Block, text, true).until(end));
+    let is_changed = true;
+    plan.report(ResultLine::new(ResultAction::Block, text, is_changed).until(end));
     Ok(())
 }
 
@@ -156,7 +159,7 @@ fn unblock(
     // Only the blocks of exactly these networks end. Of the others, those that the open trial changes return if it is not confirmed.
     let is_ended = |set: &&AnyResource| single_net(set).is_some_and(|net| nets.binary_search(&net).is_ok());
     let (ended, others): (Vec<_>, Vec<_>) = blocks.iter().partition(is_ended);
-    let (replaced, mut others): (Vec<_>, Vec<_>) =
+    let (changed_by_trial, mut others): (Vec<_>, Vec<_>) =
         others.into_iter().partition(|set| source.on_trial().contains_key(&set.key()));
     if by.is_none() {
         others.extend(source.on_trial().values().flatten());
@@ -165,8 +168,9 @@ fn unblock(
     ended.iter().for_each(|set| plan.delete(set));
     let ended: BTreeSet<IpNet> = ended.into_iter().filter_map(single_net).collect();
     let blocked = Blocked::find(others.into_iter(), now, |entry| named.overlaps(entry));
-    let after_trial = Blocked::find(replaced.into_iter(), now, |entry| named.overlaps(entry));
+    let after_trial = Blocked::find(changed_by_trial.into_iter(), now, |entry| named.overlaps(entry));
 
+    // Report each network as unblocked, unless another block still has some of its addresses.
     for net in nets {
         let (text, was_blocked) = (net_text(net), ended.contains(net));
         let remaining = blocked.describe(blocked.nets.overlapping(net));

@@ -75,7 +75,8 @@ impl ClusterClients {
         let mut plan = ObjectPlan::default();
         match (self, &stored) {
             _ if *self == earlier => plan.depend_on(key, stored.as_ref()),
-            (ClusterClients::Anyone, stored) => stored.iter().for_each(|stored| plan.delete(stored)),
+            (ClusterClients::Anyone, Some(stored)) => plan.delete(stored),
+            (ClusterClients::Anyone, None) => {}
             (ClusterClients::Limited(nets), stored) => {
                 check_relays(source, nets)?;
                 warn_of_lost_networks(&earlier, nets, &mut plan);

@@ -78,11 +78,16 @@ impl<'a> Fleet<'a> {
             Host { is_disarmed: disarmed.contains(&name), name, endpoint, is_open, ssh, settings }
         };
 
-        let in_force = endpoints.values().filter_map(as_endpoint);
-        let mut hosts = Vec::from_iter(in_force.map(|endpoint| host(endpoint.clone(), false)));
+        let with_endpoint = |endpoint: &HostEndpoint| {
+            let is_open = false;
+            host(endpoint.clone(), is_open)
+        };
+        let stored = endpoints.values().filter_map(as_endpoint);
+        let mut hosts = Vec::from_iter(stored.map(with_endpoint));
         for node in nodes.values().map(AnyResource::meta) {
             if !endpoints.contains_key(&protection::endpoint_key(&node.name)) {
-                hosts.push(host(protection::endpoint(&node.name, node.labels.clone()), true));
+                let is_open = true;
+                hosts.push(host(protection::endpoint(&node.name, node.labels.clone()), is_open));
             }
         }
         Ok(Fleet { source, now, hosts })
@@ -137,11 +142,11 @@ pub(crate) fn disarmed(source: &dyn Source, now: Time) -> Result<BTreeSet<String
 
 /// Warns of the hosts that have an endpoint, but accept packets that their policy denies.
 pub(crate) fn warn_of_gaps(hosts: &[&Host], plan: &mut ObjectPlan) {
-    let with = |has_gap: fn(&Host) -> bool| -> BTreeSet<&String> {
+    let names_with = |has_gap: fn(&Host) -> bool| -> BTreeSet<&String> {
         hosts.iter().filter(|host| !host.is_open && has_gap(host)).map(|host| &host.name).collect()
     };
 
-    let observed = with(|host| host.endpoint.is_observed());
+    let observed = names_with(|host| host.endpoint.is_observed());
     if let Some(first) = observed.first() {
         let hosts = subject(&observed);
         let protect = command(["protect", first]);
@@ -151,9 +156,9 @@ pub(crate) fn warn_of_gaps(hosts: &[&Host], plan: &mut ObjectPlan) {
         );
     }
 
-    warn_of_disarmed(with(|host| host.is_disarmed).into_iter(), plan);
+    warn_of_disarmed(names_with(|host| host.is_disarmed).into_iter(), plan);
 
-    let without_ipv6 = with(|host| host.settings.ipv6_support == Some(false));
+    let without_ipv6 = names_with(|host| host.settings.ipv6_support == Some(false));
     if !without_ipv6.is_empty() {
         plan.warn(
             WarningReason::NotEnforced,

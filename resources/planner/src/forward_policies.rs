@@ -22,6 +22,7 @@ const COMPARED_MAX: usize = 64;
 #[derive(Default)]
 struct Forwarded {
     nat: Vec<Nat>,
+    /// The rules of the policies with `applyOnForward`.
     rules: Vec<Rule>,
     /// The rules for the ports of the host. Their connections are forwarded if another program publishes the port.
     of_ports: Vec<Rule>,
@@ -53,14 +54,15 @@ pub(crate) fn compare(
         return Ok(());
     }
 
-    let after = new.added_to(&of_host(fleet, host, plan)?.added_to(network));
-    let with_flag = new.with_flag().added_to(&after);
-    let remaining = new.drops_in(&with_flag);
+    // Predict the drops in the network after the plan, and in the same network if the new rules had `--past-docker`.
+    let after_plan = new.added_to(&of_host(fleet, host, plan)?.added_to(network));
+    let with_flag = new.with_flag().added_to(&after_plan);
+    let drops_with_flag = new.drops_in(&with_flag);
 
-    let drops = new.drops_in(&after);
+    let drops = new.drops_in(&after_plan);
     for (family, by) in drops.policies() {
         let which = if drops.is_partial(family, by) { "some of these" } else { "these" };
-        let needs_past_docker = !remaining.policies().any(|policy| policy == (family, by));
+        let needs_past_docker = !drops_with_flag.policies().any(|policy| policy == (family, by));
 
         warning(by, &host.name, which, needs_past_docker).add_to(&mut plan.warnings);
     }

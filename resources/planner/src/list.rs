@@ -147,6 +147,7 @@ impl List {
             );
         }
 
+        // A block keeps its stored end if that is later.
         if let (Purpose::Block { end }, Some(first)) = (&mut purpose, stored.first()) {
             let earlier = Time::of(&first.meta().annotations);
             if earlier != *end && lasts(earlier, *end) {
@@ -163,6 +164,7 @@ impl List {
         let mut before: Vec<IpNet> = stored.iter().flat_map(entries).collect();
         before.sort_unstable();
 
+        // Plan the ListSource first, and then the parts.
         let earlier_changes = plan.changes().count();
         let old_source = list_source::find(source, name)?;
         let download = self.origin.plan(
@@ -177,7 +179,10 @@ impl List {
             .nets(facts)
             .ok_or_else(|| PlanError::Unreadable(format!("the list {name} was not downloaded")))?;
         let nets = self.without_omissions(source, plan, purpose, download.as_ref(), &before, wanted)?;
-        let has_same_urls = download.zip(old_source).is_some_and(|(new, old)| new.urls == old.spec.urls);
+        let has_same_urls = match (download, old_source) {
+            (Some(new), Some(old)) => new.urls == old.spec.urls,
+            _ => false,
+        };
         self.check_change(&before, &nets, has_same_urls, plan)?;
         self.write_parts(source, plan, purpose, &nets, &stored)?;
 
@@ -234,8 +239,8 @@ impl List {
         plan: &mut ObjectPlan,
     ) -> Result<(), Message> {
         let name = &self.name;
-        let (very_wide, smaller) =
-            (sharp_change::very_wide(before, after), sharp_change::smaller(before, after));
+        let very_wide = sharp_change::very_wide(before, after);
+        let smaller = sharp_change::smaller(before, after);
         let mut objection = very_wide.clone();
         if has_same_urls && !before.is_empty() {
             objection = objection.or(smaller.clone()).or_else(|| sharp_change::wider(before, after));
@@ -369,7 +374,8 @@ pub(crate) fn sets_after(
 fn parts(source: &dyn Source, name: &str, purpose: Purpose) -> Result<Vec<AnyResource>, PlanError> {
     let label = format!("{LIST}={name}");
     let parts = source.list(Kind::GlobalNetworkSet, &label)?;
-    match (purpose, parts.first().map(|part| part.block().is_some())) {
+    let is_stored_as_block = parts.first().map(|part| part.block().is_some());
+    match (purpose, is_stored_as_block) {
         (Purpose::Rules, Some(true)) => {
             Err(format!("the list {name} is blocked; choose another name").into())
         }

@@ -1,4 +1,6 @@
 //! `list NAME --remove`: deletes a list for rules, with its URLs.
+//!
+//! The *parts* of a list are the GlobalNetworkSets that store its addresses.
 
 use appliance_resources::blocks::LIST;
 use appliance_resources::command_result::{ResultAction, ResultLine};
@@ -24,7 +26,9 @@ pub(crate) fn plan(source: &dyn Source, name: &str, facts: &Facts) -> Result<Obj
     }
 
     let mut plan = ObjectPlan::default();
-    old_source.map(AnyResource::from).iter().chain(&parts).for_each(|object| plan.delete(object));
+    for object in old_source.map(AnyResource::from).iter().chain(&parts) {
+        plan.delete(object);
+    }
     if plan.is_change() {
         refuse_if_used(source, name)?;
         refuse_beside_local_rules(name, facts)?;

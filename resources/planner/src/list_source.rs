@@ -71,7 +71,7 @@ impl Origin {
                 if spec.every.is_none() {
                     spec.every = stored.and_then(|stored| stored.spec.every.clone());
                 }
-                // A Deny rule may still use the list.
+                // The same URLs keep `--public-only`, because a Deny rule may still use the list.
                 spec.public_only |=
                     stored.is_some_and(|stored| stored.spec.public_only && stored.spec.urls == spec.urls);
                 if spec.period() < USUAL_PERIOD_MIN {
@@ -140,7 +140,8 @@ pub(crate) fn warn_of_restored(source: &dyn Source, plan: &mut ObjectPlan) -> Re
         let restores_part = plan
             .changes()
             .any(|step| step.key.kind == Kind::GlobalNetworkSet && step.key.name.starts_with(&prefix));
-        if restores_part && plan.changes().all(|step| step.key != stored.key()) {
+        let keeps_source = || plan.changes().all(|step| step.key != stored.key());
+        if restores_part && keeps_source() {
             let delete = command(["delete", "listsource", name]);
             plan.warn(
                 WarningReason::Kept,

@@ -46,16 +46,19 @@ pub(crate) fn without_time(spec: &CommandSpec) -> Result<CommandSpec, String> {
         (rule.remove, rule.addresses.is_some() || rule.download.is_some())
     } else if let Some(block) = &mut plain.block {
         block.for_seconds = None;
-        (false, block.by.replace(OWNER.to_owned()).is_some() || block.list.is_some())
+        let named_owner = block.by.replace(OWNER.to_owned());
+        (false, named_owner.is_some() || block.list.is_some())
     } else if let Some(unblock) = &mut plain.unblock {
-        (true, unblock.by.replace(OWNER.to_owned()).is_some() || unblock.list.is_some())
+        let named_owner = unblock.by.replace(OWNER.to_owned());
+        (true, named_owner.is_some() || unblock.list.is_some())
     } else {
         return Err("--local is only for allow, deny, block and unblock".to_owned());
     };
     if has_other_option || spec.trial.is_some() {
         return Err("--local excludes --by, --confirm, and changes of lists".to_owned());
     }
-    if !removes && !duration(spec).is_some_and(|time| (1..=LOCAL_SECONDS_MAX).contains(&time.as_secs())) {
+    let has_valid_time = duration(spec).is_some_and(|time| (1..=LOCAL_SECONDS_MAX).contains(&time.as_secs()));
+    if !removes && !has_valid_time {
         return Err("--local needs --for with at most 24h, for example --for 2h".to_owned());
     }
     Ok(plain)
@@ -63,7 +66,8 @@ pub(crate) fn without_time(spec: &CommandSpec) -> Result<CommandSpec, String> {
 
 /// Makes a rule a local one of `host`.
 pub(crate) fn restrict(rule: &mut RuleId, host: Option<&str>) -> Result<(), String> {
-    if !rule.own.has_only_addresses() && host.is_none_or(|host| rule.own != Peers::host(host.to_owned())) {
+    let names_this_host = host.is_some_and(|host| rule.own == Peers::host(host.to_owned()));
+    if !rule.own.has_only_addresses() && !names_this_host {
         return Err(format!("--local changes only this host, so the rule cannot be for {}", rule.own));
     }
     if rule.has_sites() {

@@ -39,6 +39,7 @@ impl NeverBlock {
             ..SafetySettings::default()
         });
 
+        // Take all named networks out, and put them back unless the command removes them.
         let mut nets = next.spec.never_blocked();
         let earlier = BTreeSet::from_iter(nets.clone());
         nets.retain(|net| self.nets.binary_search(net).is_err());
@@ -47,7 +48,8 @@ impl NeverBlock {
             let text = net_text(net);
             if !self.removes {
                 nets.push(*net);
-                plan.report(ResultLine::new(ResultAction::Exempt, text, !earlier.contains(net)));
+                let is_new = !earlier.contains(net);
+                plan.report(ResultLine::new(ResultAction::Exempt, text, is_new));
             } else if let Some(other) = others.overlapping(net).first() {
                 plan.warn(
                     WarningReason::Kept,

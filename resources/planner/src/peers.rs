@@ -63,7 +63,8 @@ pub(crate) type Meanings<'a> = &'a dyn Fn(&str) -> Result<Meaning, PlanError>;
 impl Peers {
     /// Parses the values of a flag. The labels in one value belong together.
     pub fn parse(flag: &str, values: &[String]) -> Result<Peers, String> {
-        let (mut peers, mut is_anywhere) = (Peers::default(), false);
+        let mut peers = Peers::default();
+        let mut is_anywhere = false;
         for value in values {
             let (mut labels, mut has_site) = (Vec::new(), false);
             for item in value.split(',').map(str::trim) {
@@ -199,7 +200,8 @@ impl Peers {
     /// The selector for these hosts. `None` if there are other peers than hosts.
     pub fn host_selector(&self, source: &dyn Source) -> Result<Option<String>, PlanError> {
         let Resolved { nets, selectors, lists, .. } = self.resolve(source, &[], Unknown::Refuse)?;
-        Ok((!selectors.is_empty() && nets.is_empty() && lists.is_empty()).then(|| selectors.join(" || ")))
+        let has_only_hosts = !selectors.is_empty() && nets.is_empty() && lists.is_empty();
+        Ok(has_only_hosts.then(|| selectors.join(" || ")))
     }
 
     /// Finds out which names are hosts, lists or names in DNS, in this order. `new_lists` are written together with the rule.
@@ -216,6 +218,7 @@ impl Peers {
             if is_host(source, name)? {
                 return Ok(Meaning::Host);
             }
+            // A list is stored as network sets, its parts. A blocked list is no peer.
             match (first_part(source, list_name(name))?, unknown) {
                 (Some(part), _) if part.block().is_none() => Ok(Meaning::List),
                 (_, Unknown::IsDomainOrHost) if domain::check(name).is_ok() => Ok(Meaning::Domain),
@@ -342,10 +345,8 @@ fn site(flag: &str, item: &str) -> Result<String, String> {
     let invalid =
         || format!("{flag} {item:?}: {} takes a host, a label such as role=shop, or `all`", sites::PREFIX);
     let target = item.split_once(':').map_or("", |(_, target)| target);
-    if target.is_empty()
-        || (!target.contains('=') && nets::looks_like_address(target))
-        || target.contains(':')
-    {
+    let is_address = !target.contains('=') && nets::looks_like_address(target);
+    if target.is_empty() || is_address || target.contains(':') {
         return Err(invalid());
     }
     Peers::parse(flag, &[target.to_owned()])?.values().pop().ok_or_else(invalid)

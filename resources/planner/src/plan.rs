@@ -124,6 +124,7 @@ impl ObjectPlan {
     ///
     /// A later write must not replace a `Keep`: a command with two versions of one rule would then switch between them at each run.
     fn merge(&mut self, step: Step) {
+        // A new object gets the position behind the last step.
         let position = *self.positions.entry(step.key.clone()).or_insert(self.steps.len());
         match self.steps.get_mut(position) {
             None => self.steps.push(step),

@@ -36,7 +36,11 @@ impl Ports {
     pub fn parse(arguments: &[String], system: &str) -> Result<Vec<Ports>, Message> {
         let mut all = Vec::new();
         for (item, parsed) in Ports::parse_items(arguments, system) {
-            for ports in parsed.map(|ports| vec![ports]).or_else(|why| Ports::of_software(item).ok_or(why))? {
+            let of_item = match parsed {
+                Ok(ports) => vec![ports],
+                Err(why) => Ports::of_software(item).ok_or(why)?,
+            };
+            for ports in of_item {
                 if !all.contains(&ports) {
                     all.push(ports);
                 }
@@ -187,20 +191,23 @@ fn one(typed: &str, system: &str) -> Result<Ports, Message> {
         return Err(format!("{text}: the numbers of protocols are from 1 to 255").into());
     }
 
+    if parse_net(text).is_some() {
+        let in_rule = format!("a client belongs into a rule: appliance ctl allow PORT --from {text}");
+        let problem = Message::from(format!("{text} is an address, not a port; "));
+        return Err(problem.hint(Flag::From, format!("write --from {text}"), in_rule));
+    }
+
     // The protocol can stand on either side of the slash.
-    let (name, protocol) =
-        match text.split_once('/').map(|(one, other)| (one, transport(one), other, transport(other))) {
-            _ if parse_net(text).is_some() => {
-                let in_rule = format!("a client belongs into a rule: appliance ctl allow PORT --from {text}");
-                let problem = Message::from(format!("{text} is an address, not a port; "));
-                return Err(problem.hint(Flag::From, format!("write --from {text}"), in_rule));
+    let (name, protocol) = match text.split_once('/') {
+        None => (text, None),
+        Some((left, right)) => match (transport(left), transport(right)) {
+            (_, Some(protocol)) => (left, Some(protocol)),
+            (Some(protocol), None) => (right, Some(protocol)),
+            (None, None) => {
+                return Err(format!("{text}: the protocol must be tcp, udp or sctp, not {right:?}").into());
             }
-            None => (text, None),
-            Some((name, _, _, Some(protocol)) | (_, Some(protocol), name, _)) => (name, Some(protocol)),
-            Some((_, _, other, _)) => {
-                return Err(format!("{text}: the protocol must be tcp, udp or sctp, not {other:?}").into());
-            }
-        };
+        },
+    };
 
     // `usual` is the protocol of a named service, which applies unless the user has given one.
     let (first, last, usual) = match (range(name), name) {
@@ -244,8 +251,8 @@ fn service(
 
     let has_protocol =
         |entry: &&&str| entry.split_once('/').and_then(|(_, protocol)| transport(protocol)) == wanted;
-    let found = entries.iter().find(has_protocol).or(entries.first()).and_then(|first| {
-        let (ports, protocol) = first.split_once('/').unwrap_or((first, ""));
+    let found = entries.iter().find(has_protocol).or(entries.first()).and_then(|entry| {
+        let (ports, protocol) = entry.split_once('/').unwrap_or((entry, ""));
         let (first, last) = range(ports)?;
         let has_both =
             ["tcp", "udp"].iter().all(|protocol| entries.contains(&format!("{ports}/{protocol}").as_str()));

@@ -193,7 +193,8 @@ impl Protect {
         let old = stored.endpoint(host, plan)?;
         let mut endpoint = old.cloned().unwrap_or_else(|| protection::endpoint(host, labels.clone()));
         self.set_labels(&mut endpoint.metadata.labels);
-        if stored.why_no_interfaces.is_none() && (old.is_none() || !self.is_join) {
+        let supports_interfaces = stored.why_no_interfaces.is_none();
+        if supports_interfaces && (old.is_none() || !self.is_join) {
             endpoint.metadata.labels.insert(GUESTS.to_owned(), "filtered".to_owned());
         }
         if self.batch.is_some() {
@@ -205,7 +206,7 @@ impl Protect {
 
         // A `sync` often runs unattended, and must find no difference after an upgrade.
         let is_unattended = self.is_join || self.replaces_labels;
-        if stored.why_no_interfaces.is_none() && (old.is_none() || !is_unattended) {
+        if supports_interfaces && (old.is_none() || !is_unattended) {
             let is_changed = old != Some(&endpoint);
             let settings = for_node(host, &labels, &stored.configurations).spec;
             protect_bridges::include(
@@ -271,6 +272,7 @@ impl Protect {
             None => None,
         };
 
+        // An uplink must not count as a bridge of guests.
         let uplinks = Family::ALL.map(|family| network.routing.uplinks(family)).concat();
         for pattern in self.guests.iter().flatten() {
             if let Some(uplink) = uplinks.iter().find(|name| interface::matches(pattern, name)) {
@@ -282,6 +284,7 @@ impl Protect {
             }
         }
 
+        // At least one interface of `--ssh-on` must be able to receive connections. The others only get a warning.
         let mut problems = Vec::new();
         for pattern in ssh_on {
             if let Some(problem) = problem(pattern) {
@@ -290,7 +293,8 @@ impl Protect {
                 problems.push(format!("{pattern} has no address on {host}"));
             }
         }
-        if !problems.is_empty() && problems.len() == ssh_on.len() {
+        let has_no_usable_interface = !problems.is_empty() && problems.len() == ssh_on.len();
+        if has_no_usable_interface {
             let why = Message::from(format!("nobody could reach SSH: {}. ", problems.join(", and ")))
                 .hint(Flag::SshOn, "Give --ssh-on `any`, or", "Admit SSH at")
                 .then(format!(" one of its interfaces: {}", usable_interfaces(&network)));
@@ -300,6 +304,7 @@ impl Protect {
             plan.warn(WarningReason::NoMatch, format!("{problem}, so that name has no effect now"));
         }
 
+        // A client needs both `--ssh-from` and `--ssh-on`, so a route should connect the two.
         let clients =
             self.ssh_from.clone().unwrap_or_else(|| from.iter().filter_map(|net| parse_net(net)).collect());
         if !ssh_on.is_empty() && !clients.is_empty() && !has_route(&network, ssh_on, clients) {

@@ -3,6 +3,8 @@
 //!
 //! An older node would ignore these annotations, and its upgrade would then close something. So they are added only once the nodes
 //! understand them.
+//!
+//! The `Scope` of an endpoint says what its protection covers.
 
 use appliance_resources::HostEndpoint;
 use appliance_resources::kinds::felix_configuration::DEFAULT_INTERFACE_PREFIX;
@@ -33,8 +35,8 @@ pub(crate) fn include(
         annotations.insert(BRIDGES.to_owned(), "found".to_owned());
     }
 
-    let is_changed = is_changed || (finds_bridges && !scope.finds_bridges);
-    if (is_changed || has_pods) && source.all_filter_pods()? {
+    let is_written_anyway = is_changed || (finds_bridges && !scope.finds_bridges);
+    if (is_written_anyway || has_pods) && source.all_filter_pods()? {
         annotations.insert(PODS.to_owned(), "filtered".to_owned());
     }
     Ok(())

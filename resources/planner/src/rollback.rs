@@ -119,7 +119,9 @@ impl Rollback {
     /// before a change of a tier, which stays while one of them needs it.
     fn read(&self, source: &dyn Source, past: &Past) -> Result<Vec<AnyResource>, PlanError> {
         let mut keys = self.keys(&past.undone);
-        keys.iter_mut().for_each(|keys| keys.extend(protection::policies().map(|policy| policy.key())));
+        if let Some(keys) = &mut keys {
+            keys.extend(protection::policies().map(|policy| policy.key()));
+        }
 
         let changes_tier = keys.iter().flatten().any(|key| key.kind == Kind::Tier);
         let is_read_by_key = |kind: Kind| match kind {
@@ -134,7 +136,7 @@ impl Rollback {
                 Some(keys) if is_read_by_key(kind) => {
                     for key in keys.iter().filter(|key| key.kind == kind) {
                         let object = source.get(key);
-                        // A list leaves out a policy that cannot be read, and so must this. Otherwise it would prevent each undo.
+                        // `Source::list` skips a policy that cannot be read. It is skipped here too, because it would prevent each undo.
                         let is_set = matches!(kind, Kind::GlobalNetworkSet | Kind::NetworkSet);
                         stored.extend(if is_set { object? } else { object.unwrap_or_default() });
                     }
@@ -153,7 +155,7 @@ impl Rollback {
         // The network set of a `site-of:` stays even if it is newer than the revision. Later rules and those on trial share it, and without
         // a rule it has no effect.
         now.retain(|key, object| {
-            !object.meta().labels.contains_key(SITES) || past.contains_key(key) || self.names(key)
+            !object.meta().labels.contains_key(SITES) || past.contains_key(key) || self.is_named(key)
         });
         let Some(keys) = &self.chosen(&history.undone) else {
             // Bans are not restored. The exception is a set that still has the name of a ban, although an edit has turned it into something
@@ -165,7 +167,7 @@ impl Rollback {
 
         let mut after = now.clone();
         for key in keys {
-            if self.names(key) && !past.contains_key(key) && !now.contains_key(key) {
+            if self.is_named(key) && !past.contains_key(key) && !now.contains_key(key) {
                 return Err(format!("--only: {key} exists neither now nor at revision {}", self.revision));
             }
             copy(key, &past, &mut after);
@@ -193,7 +195,7 @@ impl Rollback {
     }
 
     /// Whether the user has named this object with `--only`.
-    fn names(&self, key: &ResourceKey) -> bool {
+    fn is_named(&self, key: &ResourceKey) -> bool {
         matches!(&self.scope, Scope::Only(keys) if keys.contains(key))
     }
 
@@ -234,7 +236,7 @@ impl Rollback {
             states.now.keys().filter(|key| is_built_in(key)).cloned().collect();
         for name in [protection::DENY_TIER, protection::FORWARD_TIER] {
             let tier = ResourceKey::global(Kind::Tier, name);
-            if !self.names(&tier)
+            if !self.is_named(&tier)
                 && states.after.values().copied().chain(tried()).any(|object| object.tier() == Some(name))
             {
                 needed.push(tier);
@@ -245,7 +247,7 @@ impl Rollback {
             // If a state has protected hosts without the policy, a user has deleted it on purpose.
             let basis = if matches!(self.scope, Scope::All) { &states.past } else { &states.now };
             let is_unwanted = has_protection(basis.values().copied()) && !basis.contains_key(&key);
-            if !self.names(&key)
+            if !self.is_named(&key)
                 && !is_unwanted
                 && has_protection(states.after.values().copied().chain(tried()))
             {
@@ -264,6 +266,7 @@ impl Rollback {
 
     /// Plans the writes and deletions that turn `now` into `after`.
     fn add_changes(&self, States { now, after, .. }: &States<'_>, plan: &mut ObjectPlan) {
+        // The tiers and shared policies that the restored objects rely on. The plan is valid only while these stay unchanged.
         let mut used = BTreeSet::new();
         for (key, object) in in_order(after) {
             let stored = now.get(key).copied();

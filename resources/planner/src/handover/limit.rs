@@ -144,16 +144,24 @@ impl SingleHost<'_> {
             return true;
         }
 
-        // Policies with the same order are sorted by name.
-        let mut first_actions = BTreeMap::<_, Option<Action>>::new();
-        self.objects.iter().any(|object| {
-            let Some(spec) = object.policy() else { return false };
-            let Some(first) = object.rules().next() else { return false };
+        self.has_order_by_name()
+    }
+
+    /// Whether two policies have the same tier and order, and not all of their rules have the same action.
+    fn has_order_by_name(&self) -> bool {
+        // For each tier and order: the action of all rules of the last such policy, or `None` if they differ.
+        let mut actions = BTreeMap::<_, Option<Action>>::new();
+        for object in self.objects {
+            let Some(spec) = object.policy() else { continue };
+            let Some(first) = object.rules().next() else { continue };
             let action = object.rules().all(|rule| rule.action == first.action).then_some(first.action);
 
-            let earlier = first_actions.insert((&spec.tier, spec.order.map(f64::to_bits)), action);
-            earlier.is_some_and(|earlier| earlier.is_none() || earlier != action)
-        })
+            let earlier = actions.insert((&spec.tier, spec.order.map(f64::to_bits)), action);
+            if earlier.is_some_and(|earlier| earlier.is_none() || earlier != action) {
+                return true;
+            }
+        }
+        false
     }
 
     /// Merges all FelixConfigurations that apply to the host into one object for it alone. A host with endpoints also takes its failsafe
@@ -287,7 +295,8 @@ impl Limiter<'_> {
         };
 
         let has_same_spec = |other: &AnyResource| other.to_value()["spec"] == command.to_value()["spec"];
-        self.limited.get(&command.key()).is_none_or(has_same_spec).then_some(command)
+        let is_name_usable = self.limited.get(&command.key()).is_none_or(has_same_spec);
+        is_name_usable.then_some(command)
     }
 
     /// Rewrites the policy of an `allow` or a `deny` as the same command for this host alone.

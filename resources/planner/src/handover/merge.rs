@@ -76,12 +76,11 @@ pub fn spare(objects: &mut Vec<AnyResource>, spared: &NetSet) -> Vec<IpNet> {
     let mut affected = Vec::new();
     for object in objects.iter_mut().filter(|object| object.block().is_some()) {
         let nets: Vec<IpNet> = entries(object).map(|net| net.trunc()).collect();
-        let count = affected.len();
+        let earlier_count = affected.len();
         affected.extend(nets.iter().filter(|net| spared.overlaps(net)));
 
-        if affected.len() > count
-            && let AnyResource::GlobalNetworkSet(set) = object
-        {
+        let loses_addresses = affected.len() > earlier_count;
+        if loses_addresses && let AnyResource::GlobalNetworkSet(set) = object {
             set.spec.nets = spared.remove_from(nets).iter().map(net_text).collect();
         }
     }
@@ -105,6 +104,7 @@ fn check_lists(source: &dyn Source, objects: &[AnyResource]) -> Result<(), PlanE
     for kind in [Kind::GlobalNetworkPolicy, Kind::NetworkPolicy, Kind::Profile] {
         for user in in_force(source, kind, "")? {
             let ends = user.rules().flat_map(|rule| [&rule.source, &rule.destination]);
+            // Only an end that is not limited to namespaces can select a GlobalNetworkSet.
             let ends = ends.filter(|end| match end.namespace_selector.as_str() {
                 "" => kind != Kind::NetworkPolicy,
                 selector => selector.contains("global()"),
@@ -172,7 +172,8 @@ fn endpoint(
     let of_cluster = stored.map_or(node_labels, |stored| &stored.metadata.labels);
     let mut labels = of_cluster.clone();
     labels.extend(own.metadata.labels.clone());
-    if !own.is_observed() || stored.is_some_and(|stored| !stored.is_observed()) {
+    let either_enforces = !own.is_observed() || stored.is_some_and(|stored| !stored.is_observed());
+    if either_enforces {
         labels.remove(OBSERVE);
     }
     if closes_outgoing(of_cluster) {

@@ -24,6 +24,7 @@ pub(super) fn read(text: &str, values_max: usize, collector: &mut Collector) -> 
         result.map_err(|error| FileError::at(error.line(), format!("is no complete JSON: {error}")))?;
         let with_blanks = &text[start..documents.byte_offset()];
         let document = with_blanks.trim_start();
+        // `line` advances to the end of the document, and the collector gets the line at which it begins.
         line += line_ends(with_blanks);
         collector.line = line - line_ends(document);
         let is_row = document.len() < text.trim().len();
@@ -40,6 +41,7 @@ fn read_document(
     collector: &mut Collector,
 ) -> Result<(), FileError> {
     let (line, before) = (collector.line, collector.count());
+    // Estimate the number of values from the punctuation, before they take memory.
     if text.bytes().filter(|byte| b",[{".contains(byte)).count() > values_max {
         return Err(FileError::at(line, format!("has more than {values_max} values in one JSON document")));
     }
@@ -54,7 +56,7 @@ fn read_document(
         return Err(FileError::at(line + line_ends(&text[..offset]), why));
     }
 
-    // Spamhaus ends its files with such a line.
+    // Each document needs an address, except the line of metadata with which Spamhaus ends its files.
     if collector.count() == before && document["type"] != "metadata" {
         return Err(FileError::at(line, "has no address".to_owned()));
     }
@@ -96,7 +98,8 @@ fn read_value<'a>(
                     return add_record(&fields, None, collector);
                 }
             }
-            items.iter().try_for_each(|item| read_value(name, item, true, collector))
+            let item_is_row = true;
+            items.iter().try_for_each(|item| read_value(name, item, item_is_row, collector))
         }
         Value::String(text) if is_entry(name, text)? => {
             collector.add(text.trim()).map_err(|why| Refusal { near: text, why })
@@ -127,7 +130,8 @@ fn read_object<'a>(object: &'a Map<String, Value>, collector: &mut Collector) ->
             _ if role == Role::Note => {}
             _ => {
                 let before = collector.count();
-                read_value(name, value, false, collector)?;
+                let is_row = false;
+                read_value(name, value, is_row, collector)?;
                 if matches!(role, Role::First | Role::Last) && collector.count() > before {
                     let why =
                         format!("has the end of a range inside the field {name}; select the ranges with jq");

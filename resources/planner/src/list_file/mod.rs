@@ -111,7 +111,7 @@ fn read_without_bad_lines(
 
         match read(&text, bytes_max) {
             Ok(file) if file.nets.len() >= (count - 1) * NETS_PER_SKIPPED_LINE => {
-                let skipped = match count {
+                let note = match count {
                     1 => {
                         format!("has a bad line, which the list leaves out; line {first_line}: {}", first.why)
                     }
@@ -121,7 +121,7 @@ fn read_without_bad_lines(
                         first.why
                     ),
                 };
-                return Ok(ListFile { skipped: Some(skipped), ..file });
+                return Ok(ListFile { skipped: Some(note), ..file });
             }
             Err(FileError { line: Some(line), .. }) => bad_line = line,
             Ok(_) | Err(_) => break,

@@ -95,7 +95,7 @@ impl Collector {
 
         if let (Some(length), Some(first)) = (length, fields.iter().find(|field| field.role != Role::Last)) {
             let address = first.text.split(['/', '-']).next().unwrap_or_default();
-            // Some programs write each number with a point.
+            // Some programs write each number with a decimal point, such as `24.0`.
             let length = length.strip_suffix(".0").filter(|whole| !whole.contains('.')).unwrap_or(length);
             forms.push(format!("{address}/{}", length.trim_start_matches('/')));
         }
@@ -125,7 +125,9 @@ impl Collector {
         }
 
         let nets = entry(&range).ok_or(UNCLEAR)?;
-        if nets.len() == 1 || nets.iter().all(|net| net.max_prefix_len() - net.prefix_len() >= 8) {
+        let is_aligned =
+            nets.len() == 1 || nets.iter().all(|net| net.max_prefix_len() - net.prefix_len() >= 8);
+        if is_aligned {
             self.aligned_pairs += 1;
         } else if nets.iter().any(is_very_wide) {
             return Err(UNCLEAR.to_owned());

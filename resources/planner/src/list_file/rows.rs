@@ -29,15 +29,15 @@ pub(super) fn rows(text: &str) -> impl Iterator<Item = Row<'_>> {
     let mut start = 0;
     let mut last_line = 0;
     // The lines up to a misplaced quote are not searched again, because that would take quadratic time.
-    let mut searched = 0;
+    let mut searched_until = 0;
 
     std::iter::from_fn(move || {
         let rest = text.get(start..)?;
         let mut row = rest.lines().next()?;
-        if start + row.len() >= searched && row.contains('"') {
+        if start + row.len() >= searched_until && row.contains('"') {
             match end_of_row(rest) {
                 Ok(end) => row = &rest[..end],
-                Err(offset) => searched = start + offset,
+                Err(offset) => searched_until = start + offset,
             }
         }
 

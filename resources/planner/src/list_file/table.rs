@@ -102,6 +102,7 @@ impl<'a> Header<'a> {
 /// Text above the header is skipped as a title. Without a header, nothing is skipped, so other text before the first entry is an error. The
 /// last comment before the entries serves as the header if it names the two columns of an entry.
 fn find_header(text: &str) -> (Option<Header<'_>>, usize) {
+    // The rows before the first entry, each read as a header, with the number of its line.
     let mut head = Vec::new();
     let mut comment = None;
     let mut first_entry = "";
@@ -110,7 +111,9 @@ fn find_header(text: &str) -> (Option<Header<'_>>, usize) {
         let content = before(line, '#');
         let is_empty_first_cell =
             line.starts_with(';') && !line.starts_with("; ") && line.matches(';').count() > 1;
-        if words(content).next().is_none() || (line.trim_start().starts_with(';') && !is_empty_first_cell) {
+        let is_comment_or_blank =
+            words(content).next().is_none() || (line.trim_start().starts_with(';') && !is_empty_first_cell);
+        if is_comment_or_blank {
             if line.contains(char::is_alphabetic) {
                 comment = Some(line.trim_start_matches(['#', ';', ' ']));
             }
@@ -194,7 +197,8 @@ fn read_line(line: &str, header: Option<&Header<'_>>, collector: &mut Collector)
     match fields[..] {
         [] => return Err(no_entry(line)),
         [only] if only.address().is_some() && length.is_none() => {
-            check_single_address(&joined, only.text, only.role != Role::Unknown, collector.has_pairs())?;
+            let is_named = only.role != Role::Unknown;
+            check_single_address(&joined, only.text, is_named, collector.has_pairs())?;
         }
         // A network needs no length in another column.
         [only] if only.address().is_none() && length == Some("") => length = None,
@@ -230,16 +234,17 @@ fn without_comment<'a>(line: &'a str, header: Option<&Header<'_>>) -> &'a str {
     let rest = &line[start.len()..];
     let has_entry_cell = rest.split(';').any(|cell| is_entry(cell.trim_matches(is_padding)));
 
-    let separates = match header {
+    let semicolon_separates = match header {
         Some(header) if header.separator == Some(';') => {
             !start.trim().is_empty() || (has_entry_cell && !header.roles[0].begins_entry())
         }
         _ if start.trim().is_empty() => false,
         Some(_) if !words(start).any(is_entry) => true,
+        // A network and a blank before the semicolon, as in `192.0.2.0/24 ; SBL1`.
         _ if start.contains('/') && start.ends_with([' ', '\t']) => false,
         _ => has_entry_cell,
     };
-    if separates { line } else { start }
+    if semicolon_separates { line } else { start }
 }
 
 /// Writes `FIRST - LAST` as one word.

@@ -3,6 +3,9 @@
 //! A forward that would take the port of SSH or of the cluster is refused. Everything else is a warning: a missing interface or route,
 //! forwarding that is switched off, or another rule that takes the same connections. NAT fails silently in these cases, so the user would
 //! not find the cause.
+//!
+//! `port-forward any` gives a *whole address* of the host to another machine. Its *leaving half* is the masquerading that gives the
+//! machine's own connections that address.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -51,7 +54,9 @@ pub(super) fn compare(
 ) -> Result<(), PlanError> {
     let Some(first) = rules.first() else { return Ok(()) };
     let hosts = hosts(first, fleet)?;
-    if let ([], Some(labels)) = (&hosts[..], first.at.values().first()) {
+    if hosts.is_empty()
+        && let Some(labels) = first.at.values().first()
+    {
         let label = command(["label", "HOST"].into_iter().chain(labels.split(',')));
         plan.warn(
             WarningReason::NoMatch,
@@ -76,6 +81,7 @@ pub(super) fn compare(
         let closes_forwarding =
             Scope::of(&host.endpoint).is_some_and(|scope| scope.closes_forwarding) && !host.is_open;
 
+        // The facts about this node's own host have its sockets. For another host, only its reply to the search for SSH is known.
         let search = facts.forwarding_hosts.get(&host.name);
         let reported = search.map(|search| search.listening.iter().map(|port| (TCP, *port)).collect());
         let loopback_ports = search.map(|search| search.loopback_ports.clone()).unwrap_or_default();
@@ -146,7 +152,10 @@ pub(super) fn refuse_lock_out(
     if rule.has_later_hosts() && forward.has_port(TCP, SSH_PORT) {
         return refuse(SSH_PORT, "the SSH server of each host that gets this rule later".to_owned());
     }
-    taken(&facts.cluster_ports).map_or(Ok(()), |port| refuse(port, "the cluster".to_owned()))
+    match taken(&facts.cluster_ports) {
+        Some(port) => refuse(port, "the cluster".to_owned()),
+        None => Ok(()),
+    }
 }
 
 /// The SSH ports of a host. The stored ports of an unprotected host are only a guess, so they count only if the host has found none.
@@ -296,7 +305,9 @@ impl Check<'_> {
             }
             NatAction::Forward(forward) => {
                 self.warn_of_shadowed_ports(forward, listening);
-                forward.address.into_iter().for_each(|target| self.explain_return_path(forward, target));
+                if let Some(target) = forward.address {
+                    self.explain_return_path(forward, target);
+                }
             }
         }
 
@@ -373,10 +384,12 @@ impl Check<'_> {
         let ports = ports_text(forward);
 
         let is_shadowed = |rule: &&ForeignRule| {
-            let addresses = forward.public.zip(rule.destinations());
+            let shares_address = match (forward.public, rule.destinations()) {
+                (Some(public), Some(nets)) => nets.iter().any(|net| net.contains(&public)),
+                _ => true,
+            };
 
-            addresses.is_none_or(|(public, nets)| nets.iter().any(|net| net.contains(&public)))
-                && rule.published().any(|(protocol, port, _)| forward.has_port(protocol, port))
+            shares_address && rule.published().any(|(protocol, port, _)| forward.has_port(protocol, port))
         };
         if let Some(public) = forward.public.filter(|_| forward.is_whole_address()) {
             self.note(format!("Services: the clients of this rule no longer reach {host} itself at {public}, not even its SSH"));

@@ -141,6 +141,7 @@ fn add(
     comment: Option<&str>,
 ) -> Result<(), PlanError> {
     let key = rule.key();
+    // The same command can already have planned another version of this rule.
     if let Some(first) = plan.object(&key).and_then(NatRule::of)
         && (first.nat.action != rule.nat.action || first.nat.end != rule.nat.end)
     {
@@ -166,10 +167,11 @@ fn add(
 
     let is_changed = plan.put(rule.object(comment, stored.as_ref()), stored.as_ref());
     plan.report(rule.result(is_changed));
-    for earlier in
-        replaced.iter().filter(|earlier| !rule.is_leaving_half && earlier.nat.action != rule.nat.action)
-    {
-        plan.report(ResultLine::new(ResultAction::Replace, earlier.command(), true));
+    if !rule.is_leaving_half {
+        for earlier in replaced.iter().filter(|earlier| earlier.nat.action != rule.nat.action) {
+            let is_changed = true;
+            plan.report(ResultLine::new(ResultAction::Replace, earlier.command(), is_changed));
+        }
     }
 
     if let Some(policy) = admission::key(&key) {
@@ -200,18 +202,21 @@ fn remove(source: &dyn Source, plan: &mut ObjectPlan, rule: &NatRule) -> Result<
         plan.delete(&stored);
 
         // The forward of a whole address comes before its second half, and both have the same command.
-        if !is_found || !earlier.as_ref().is_some_and(|earlier| earlier.is_leaving_half) {
+        let is_reported = is_found && earlier.as_ref().is_some_and(|earlier| earlier.is_leaving_half);
+        if !is_reported {
+            let is_changed = true;
             plan.report(ResultLine::new(
                 ResultAction::Remove,
                 earlier.as_ref().unwrap_or(rule).command(),
-                true,
+                is_changed,
             ));
         }
         is_found = true;
     }
 
     if !is_found {
-        plan.report(ResultLine::new(ResultAction::Remove, rule.command(), false));
+        let is_changed = false;
+        plan.report(ResultLine::new(ResultAction::Remove, rule.command(), is_changed));
         others.extend(rule.similar(source)?.iter().map(|other| format!("`{}`", other.command())));
         others.sort();
         others.dedup();

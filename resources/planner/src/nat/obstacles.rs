@@ -102,10 +102,11 @@ impl Obstacles<'_> {
         let target = forward.address.filter(|target| !self.network.is_own(*target))?;
         let family = Family::of_address(target);
         let client = self.client_in_internet(family)?;
-        let of_replies = self.network.leaving(self.network.interface_to(target), target, client);
+        let reply_interfaces = self.network.leaving(self.network.interface_to(target), target, client);
 
         let mut uplinks = self.network.routing.uplinks(family);
-        uplinks.retain(|name| interface::admits(&self.nat.on, Some(name)) && !of_replies.contains(name));
+        uplinks
+            .retain(|name| interface::admits(&self.nat.on, Some(name)) && !reply_interfaces.contains(name));
 
         // The clients of an address arrive at its interface.
         let home = forward.public.and_then(|public| self.network.interface_with(public));
@@ -115,7 +116,7 @@ impl Obstacles<'_> {
             return None;
         }
 
-        let leaving = of_replies.first()?;
+        let leaving = reply_interfaces.first()?;
         Some(format!(
             "the replies of {target} leave {} at {leaving}, also those to the clients at the uplink {}, and most providers drop such \
              packets. These clients need a routing rule (`ip rule`) for the packets from {target}",
@@ -164,8 +165,15 @@ impl Obstacles<'_> {
         }
 
         self.network.links().find_map(|(name, net)| {
-            let program = if name.starts_with("virbr") { LIBVIRT } else { self.network.has_containers(name).then_some(DOCKER)? };
-            let has_guests = self.nat.clients(Family::of(&net)).iter().any(|clients| clients.contains(&net) || net.contains(clients));
+            let program = if name.starts_with("virbr") {
+                LIBVIRT
+            } else if self.network.has_containers(name) {
+                DOCKER
+            } else {
+                return None;
+            };
+            let clients = self.nat.clients(Family::of(&net));
+            let has_guests = clients.iter().any(|clients| clients.contains(&net) || net.contains(clients));
             let is_active = self.network.forward_filters.contains(program);
 
             (is_active && has_guests && interface::admits(&self.nat.on, Some(name))).then(|| {

@@ -94,9 +94,10 @@ pub(crate) fn port_forwards(
                 let rule = NatRule { exits: exits.clone(), ..NatRule::new(at.clone(), nat) };
 
                 // The removal of a forward finds both of its objects.
-                let has_second_half = is_whole_address && !spec.remove;
-                let second_half = has_second_half.then(|| NatRule { is_leaving_half: true, ..rule.clone() });
-                rules.extend([rule].into_iter().chain(second_half));
+                let needs_leaving_half = is_whole_address && !spec.remove;
+                let leaving_half =
+                    needs_leaving_half.then(|| NatRule { is_leaving_half: true, ..rule.clone() });
+                rules.extend([rule].into_iter().chain(leaving_half));
             }
 
             if rules.len() > FORWARDS_MAX {
@@ -204,6 +205,7 @@ fn clients_of(target: &Target, sources: &[IpNet], version_count: usize) -> Resul
 
     let own =
         Vec::from_iter(sources.iter().filter(|net| net.addr().is_ipv4() == of_version.is_ipv4()).copied());
+    // With targets of both versions, each is checked only against its own clients, provided that it has some.
     let checked = if version_count > 1 && !own.is_empty() { &own } else { sources };
     if let Some(address) = target.address {
         check_target(address, checked).map_err(|why| format!("--to {address} {why}"))?;
@@ -253,10 +255,11 @@ fn targets(spec: &NatSpec) -> Result<Vec<Target>, String> {
     let mut targets: Vec<Target> = Vec::new();
     for text in values.iter().flat_map(|value| value.split(',')).map(str::trim) {
         let target = target(text).ok_or_else(|| format!("--to {text:?} is no target; {TARGET_FORMS}"))?;
-        let differs = |other: &Target| {
-            target.address.zip(other.address).is_some_and(|(one, other)| one.is_ipv4() != other.is_ipv4())
+        let has_other_version = |other: &Target| match (target.address, other.address) {
+            (Some(own), Some(other)) => own.is_ipv4() != other.is_ipv4(),
+            _ => false,
         };
-        if !targets.iter().all(differs) {
+        if !targets.iter().all(has_other_version) {
             return Err(
                 "--to takes one target for each IP version, because a forward does not balance the load"
                     .to_owned(),

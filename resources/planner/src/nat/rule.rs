@@ -89,7 +89,9 @@ impl NatRule {
         if rule.whole_address().is_some() {
             rule.exits = exits(interfaces::parse("", Some(&values("--out-on")), interfaces::ANY).ok()??);
         }
-        (rule.key() == object.key() && rule.spec() == policy.spec).then_some(rule)
+
+        let is_unedited = rule.key() == object.key() && rule.spec() == policy.spec;
+        is_unedited.then_some(rule)
     }
 
     /// The address and its machine, if the rule forwards all of that address.
@@ -134,6 +136,7 @@ impl NatRule {
 
         let mut keys = Vec::new();
         for target in self.targets().iter().copied().filter(competes) {
+            // The timed object of this target, and for a permanent rule also the permanent one.
             keys.push(self.key_for(target, true));
             if !is_timed {
                 keys.push(self.key_for(target, false));
@@ -155,7 +158,8 @@ impl NatRule {
     pub(super) fn names_target_of(&self, stored: &NatRule) -> bool {
         let target = |rule: &NatRule| rule.nat.forward().map(|forward| (forward.address, forward.port));
 
-        target(self) == Some((None, None)) || target(self) == target(stored)
+        let lacks_target = target(self) == Some((None, None));
+        lacks_target || target(self) == target(stored)
     }
 
     /// The stored rules that somebody may have meant with this removal, which names other clients or hosts.
@@ -343,6 +347,7 @@ impl NatRule {
         }
     }
 
+    /// The targets that the objects of this rule can have in their names. `target` is the one of this object.
     fn targets(&self) -> &'static [Target] {
         match self.nat.forward() {
             None => &[Target::None],

@@ -53,7 +53,7 @@ pub(super) fn refuse_lock_out(
             .into());
         }
 
-        match first_address_of(&network, public, facts) {
+        match interface_with_main_address(&network, public, facts) {
             Some(home) if is_uplink(&network, home, Family::of_address(public)) => {
                 return refuse(format!("{public} is the main address of {}", host.name), single_ports);
             }
@@ -69,7 +69,8 @@ pub(super) fn refuse_lock_out(
 
     for (member, _) in facts.used_addresses.advertised.iter().filter(|(_, all)| all.contains(&public)) {
         // The machine can be a member that advertises its public address.
-        if !network_of(member)?.is_some_and(|network| network.is_own(target)) {
+        let is_the_machine = network_of(member)?.is_some_and(|network| network.is_own(target));
+        if !is_the_machine {
             return refuse(
                 format!("the cluster reaches {member} at {public}"),
                 "Name another address, or give that node another --advertise-address",
@@ -90,7 +91,11 @@ pub(super) fn refuse_lock_out(
 ///
 /// For IPv4, the main address is the first one. For IPv6, it is the oldest, which the kernel lists last. But a further address may have
 /// been set before autoconfiguration, so the oldest does not count if the host advertises another one of that interface.
-fn first_address_of<'a>(network: &'a HostNetwork, public: IpAddr, facts: &Facts) -> Option<&'a str> {
+fn interface_with_main_address<'a>(
+    network: &'a HostNetwork,
+    public: IpAddr,
+    facts: &Facts,
+) -> Option<&'a str> {
     let family = Family::of_address(public);
     let home = network.interface_with(public)?;
 
@@ -161,7 +166,11 @@ pub(super) fn exits(
         let names = network.iter().flat_map(|network| exits_of_host(network, public, target));
         choices.insert(BTreeSet::from_iter(names.map(str::to_owned)));
     }
-    if let Some(names) = choices.pop_first().filter(|names| !names.is_empty() && choices.is_empty()) {
+    let hosts_agree = choices.len() == 1;
+    if hosts_agree
+        && let Some(names) = choices.pop_first()
+        && !names.is_empty()
+    {
         return Ok(Vec::from_iter(names));
     }
 

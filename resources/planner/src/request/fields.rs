@@ -51,9 +51,7 @@ impl Parser<'_> {
         }
 
         let ssh_from = peers("--ssh-from", spec.ssh_from.as_deref())?;
-        if ssh_from.as_ref().is_some_and(|from| {
-            !from.names.is_empty() || !from.labels.is_empty() || !from.sites.is_empty() || from.all
-        }) {
+        if ssh_from.as_ref().is_some_and(|from| !from.has_only_addresses()) {
             let message = Message::from("--ssh-from takes only addresses and networks. To admit hosts too: ")
                 .ctl("allow ssh --from WHO");
             return Err(message);
@@ -77,6 +75,7 @@ impl Parser<'_> {
         })
     }
 
+    /// Parses the field `with` of `protect`: the rules, lists, blocks and NAT of an import, which are stored in the same revision.
     fn batch(self, spec: &BatchSpec) -> Result<Batch, String> {
         let mut lists = Vec::new();
         for list in &spec.lists {
@@ -155,7 +154,7 @@ impl Parser<'_> {
         };
 
         let named = named_options(action, spec)?;
-        let end = self.end(spec.for_seconds, 1)?;
+        let end = self.exact_end(spec.for_seconds)?;
         Ok(Request::Rules(Box::new(Rules {
             common,
             ports,
@@ -231,7 +230,7 @@ impl Parser<'_> {
             spec,
             &ports(&spec.ports)?,
             &self.translating_hosts(spec)?,
-            self.end(spec.for_seconds, 1)?,
+            self.exact_end(spec.for_seconds)?,
         )?;
 
         nat_rules(spec, rules)
@@ -239,7 +238,7 @@ impl Parser<'_> {
 
     pub(super) fn masquerade(self, spec: &NatSpec) -> Result<NatRules, String> {
         let rule =
-            nat::parse::masquerade(spec, &self.translating_hosts(spec)?, self.end(spec.for_seconds, 1)?)?;
+            nat::parse::masquerade(spec, &self.translating_hosts(spec)?, self.exact_end(spec.for_seconds)?)?;
 
         nat_rules(spec, vec![rule])
     }
@@ -288,6 +287,11 @@ impl Parser<'_> {
 
     fn this_host(self, remedy: &str) -> Result<String, String> {
         self.host.map(str::to_owned).map_err(|why| format!("{why}, so {remedy}"))
+    }
+
+    /// The end of something that lasts for some seconds, to the second.
+    fn exact_end(self, seconds: Option<u64>) -> Result<Option<Time>, String> {
+        self.end(seconds, 1)
     }
 
     /// The end of something that lasts for some seconds, as a multiple of `step` seconds.
@@ -478,8 +482,9 @@ pub(super) fn parse_list(spec: &ListSpec) -> Result<Request, String> {
     };
 
     // `--from any` would open a port for everybody, whatever a list with that name has.
-    if !Peers::parse("", std::slice::from_ref(&list.name)).is_ok_and(|peers| peers.names.contains(&list.name))
-    {
+    let is_read_as_name = Peers::parse("", std::slice::from_ref(&list.name))
+        .is_ok_and(|peers| peers.names.contains(&list.name));
+    if !is_read_as_name {
         return Err(format!("{} has another meaning in rules; choose another name for the list", list.name));
     }
     Ok(Request::List(List { is_standalone: true, ..list }))

@@ -104,6 +104,7 @@ impl Request {
         let host = defaults.host.ok_or("this command does not use the socket of a host");
         let parser = Parser { host, now: defaults.now };
 
+        // A command with `--instead-of` takes the first path even if it is local.
         if !spec.local || spec.instead_of.is_some() {
             return Request::for_cluster(spec, parser)?.instead_of(spec, parser);
         }
@@ -114,6 +115,7 @@ impl Request {
         Ok(request)
     }
 
+    /// Combines the command with the removal of the rule in `--instead-of`. Without that flag, it returns the command as it is.
     fn instead_of(mut self, spec: &CommandSpec, parser: Parser<'_>) -> Result<Request, PlanError> {
         let Some(replaced) = &spec.instead_of else { return Ok(self) };
         let removal = replacement::removal(spec, replaced)?;
@@ -163,6 +165,8 @@ impl Request {
             sync,
             ..
         } = spec;
+
+        // Parse each command that `spec` has. The two arrays differ only in their type of error.
         let requests = [
             unprotect.as_ref().map(|spec| parser.hosts(spec.hosts.as_deref()).map(Request::Unprotect)),
             allow.as_ref().map(|spec| parser.rules(Action::Allow, spec)),

@@ -147,7 +147,8 @@ impl RuleId {
             return None;
         }
 
-        // Each end of a forwarded connection can be the exception, if the rule then reads it as meant.
+        // Each end of a forwarded connection can be the exception. A candidate has the peers of the `allow` at one end, those of the
+        // `deny` at the same end, and whether they are servers. The first one that is read as meant and leaves peers to deny wins.
         let clients = (&allow.other, &self.other, self.direction == PolicyType::Egress);
         let servers =
             allow.forward.iter().zip(&self.forward).map(|(allowed, denied)| (&allowed.to, &denied.to, true));
@@ -162,7 +163,8 @@ impl RuleId {
 
             let Sides { clients, servers } =
                 RuleId { except: Some(allowed.clone()), ..self.clone() }.exception();
-            let is_meant = !allowed.is_anywhere() && *allowed == if are_servers { servers } else { clients };
+            let read_at_this_end = if are_servers { servers } else { clients };
+            let is_meant = !allowed.is_anywhere() && *allowed == read_at_this_end;
 
             (is_meant && leaves_peers && narrower.except != self.except).then_some(narrower)
         })
@@ -205,16 +207,16 @@ fn exclude(mut rule: Rule, except: &Resolved, end: fn(&mut Rule) -> &mut EntityR
 
     // A rule with networks matches only their IP version, so each version needs a rule of its own.
     let mut rules = Vec::new();
-    let family = families(&rule).first().map(|family| family.version()).or(rule.ip_version);
-    for version in
-        Family::ALL.into_iter().filter(|version| family.is_none_or(|only| only == version.version()))
+    let only_version = families(&rule).first().map(|family| family.version()).or(rule.ip_version);
+    for family in
+        Family::ALL.into_iter().filter(|family| only_version.is_none_or(|only| only == family.version()))
     {
-        let nets = Vec::from_iter(except.nets.iter().filter(|net| Family::of(net) == version));
+        let nets = Vec::from_iter(except.nets.iter().filter(|net| Family::of(net) == family));
         if nets.iter().any(|net| net.prefix_len() == 0) {
             continue;
         }
 
-        let mut of_version = Rule { ip_version: Some(version.version()), ..rule.clone() };
+        let mut of_version = Rule { ip_version: Some(family.version()), ..rule.clone() };
         end(&mut of_version).not_nets = nets.into_iter().map(IpNet::to_string).collect();
         rules.push(of_version);
     }

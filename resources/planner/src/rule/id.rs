@@ -89,6 +89,7 @@ impl RuleId {
         let is_outgoing = words.next_if_eq(&"--out").is_some();
         let is_forwarded = words.next_if_eq(&"--forward").is_some();
 
+        // The flags have a fixed order, so each takes its values from the front of the remaining words.
         let [on, out_on, from, address, to, at, except] = FLAGS.map(|flag| {
             let mut values = Vec::new();
             while words.next_if_eq(&flag).is_some() {
@@ -156,7 +157,7 @@ impl RuleId {
     /// Resolves all peers. `meanings` says whether a name is a host, a list or a DNS name.
     pub(crate) fn ends(&self, meanings: Meanings<'_>) -> Result<Ends, PlanError> {
         let own = self.own.resolve_with(meanings)?;
-        // Without this, the rule would be for all protected hosts.
+        // A DNS name gives no selector, so the rule would be for all protected hosts.
         if let Some(name) = own.domains.first() {
             return Err(unknown_name(name).into());
         }
@@ -348,7 +349,8 @@ impl RuleId {
     /// The rules of the policy without options and exceptions: one for each combination of protocol, clients and servers that can match a
     /// packet.
     fn rules(&self, ends: &Ends) -> Vec<Rule> {
-        // Hosts that are named by their addresses are not known in advance, so all protected ones get the rule.
+        // `own` is the end opposite `other`. It needs no condition if the selector of the policy chooses the hosts. Hosts that are named
+        // by their addresses are not known in advance, so all protected ones get the rule, and the rule compares the address.
         let own = match &self.forward {
             Some(_) => ends.forwarded_to.entities(),
             None if self.has_address() => {

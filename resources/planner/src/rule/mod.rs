@@ -172,20 +172,22 @@ impl Rules {
         facts: &Facts,
     ) -> Result<Ends, PlanError> {
         // The rule for a deleted host or list can still be removed.
-        let (own, other) = if self.removes {
+        let (unknown_own, unknown_other) = if self.removes {
             (Unknown::IsHost, Unknown::IsDomainOrHost)
         } else {
             (Unknown::Refuse, Unknown::IsDomain)
         };
         let ends = Ends {
-            own: self.common.own.resolve(source, &[], own)?,
-            other: self.common.other.resolve(source, new_lists, other)?,
+            own: self.common.own.resolve(source, &[], unknown_own)?,
+            other: self.common.other.resolve(source, new_lists, unknown_other)?,
             forwarded_to: match &self.common.forward {
-                Some(forward) => forward.to.resolve(source, new_lists, other)?,
+                Some(forward) => forward.to.resolve(source, new_lists, unknown_other)?,
                 None => Resolved::default(),
             },
             except: match &self.common.except {
-                Some(except) => except.resolve(source, new_lists, other).map_err(with_values_of_exception)?,
+                Some(except) => {
+                    except.resolve(source, new_lists, unknown_other).map_err(with_values_of_exception)?
+                }
                 None => Resolved::default(),
             },
             excepts_only_servers: false,
@@ -269,6 +271,7 @@ impl Rules {
     /// One rule for each port of the command.
     pub(crate) fn ids(&self) -> Result<Vec<RuleId>, String> {
         let RuleId { own, other, address, forward, .. } = &self.common;
+        // The end opposite `other` is the servers of `--forward`, or else `--address`, or else the hosts.
         let own = if self.common.has_address() { address } else { own };
         let own = forward.as_ref().map_or(own, |forward| &forward.to);
         let ports = if self.ports.is_empty() { &[Ports::Any] } else { &self.ports[..] };
@@ -308,7 +311,8 @@ impl Rules {
 
         if let Some(list) = &self.list {
             list.replace(source, facts, plan, Purpose::Rules)?;
-            if self.end.is_some() && plan.changes().any(|step| step.version != 0) {
+            let changes_stored_object = plan.changes().any(|step| step.version != 0);
+            if self.end.is_some() && changes_stored_object {
                 plan.warn(
                     WarningReason::Replaced,
                     format!("--for ends only the rule; the list {} keeps its new content", list.name),
@@ -357,6 +361,7 @@ fn with_values_of_exception(error: PlanError) -> PlanError {
 
 /// Notes that the connections of a rule no longer get its verdict. A rule that could never be written has no connections.
 fn state_removal(id: &RuleId, ends: &Ends, plan: &mut ObjectPlan) {
+    // Build the policy of the permanent rule without options.
     let mut periods = Periods::default();
     periods.set(NamedOptions::default(), None);
 

@@ -90,8 +90,8 @@ fn possible_bridges<'a>(
 ) -> impl Iterator<Item = (&'a str, Family)> {
     let named = [&ends.clients, &ends.servers];
 
-    // A rule with interfaces says where its addresses are.
-    let is_anywhere = ends.names_both_ends() || named.iter().all(|nets| nets.is_empty());
+    // The addresses need not be on the bridge's own networks if the rule names both ends, or has no addresses.
+    let needs_no_link = ends.names_both_ends() || named.iter().all(|nets| nets.is_empty());
 
     network.bridges_for(ends).filter(move |&(name, family)| {
         let links = network.bridged_networks(name, family).nets;
@@ -100,6 +100,6 @@ fn possible_bridges<'a>(
         let is_on_link = |nets: &[IpNet]| links.iter().any(|link| overlaps(nets, *link));
 
         named.iter().all(|nets| has_version(nets))
-            && (is_anywhere || named.iter().any(|nets| is_on_link(nets)))
+            && (needs_no_link || named.iter().any(|nets| is_on_link(nets)))
     })
 }

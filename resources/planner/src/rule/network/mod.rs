@@ -51,6 +51,7 @@ pub(super) struct NetworkCheck<'a> {
 struct Host<'a> {
     name: &'a str,
     network: Cow<'a, HostNetwork>,
+    /// What the protection of the host covers, such as the bridges of its guests.
     scope: Option<Scope>,
     /// The setting `interfacePrefix`.
     prefixes: &'a str,
@@ -96,8 +97,8 @@ impl<'a> NetworkCheck<'a> {
             self.other_firewalls(plan);
         }
 
-        let learns = id.direction == PolicyType::Egress && !self.ends.other.domains.is_empty();
-        for host in self.hosts.iter().filter(|host| learns && host.network.lacks_queue) {
+        let learns_from_dns = id.direction == PolicyType::Egress && !self.ends.other.domains.is_empty();
+        for host in self.hosts.iter().filter(|host| learns_from_dns && host.network.lacks_queue) {
             let message = format!(
                 "the kernel of {} cannot hold DNS responses, so a connection to a new address can lose its first packet; it needs \
                  the modules nfnetlink_queue and nft_queue",
@@ -367,6 +368,7 @@ impl<'a> NetworkCheck<'a> {
             // `load_balancer` has better advice for such an address.
             is_known |= id.direction == PolicyType::Ingress && self.load_balancer(id, host).is_some();
 
+            // The further checks need the one interface that has addresses in the network.
             let inside = host.network.links().filter(|(_, own)| net.contains(&own.addr()));
             let inside = BTreeSet::from_iter(inside.map(|(name, _)| name));
             let [interface] = Vec::from_iter(inside)[..] else { continue };
@@ -387,6 +389,8 @@ impl<'a> NetworkCheck<'a> {
         if is_known || self.hosts.is_empty() {
             return;
         }
+
+        // No host has the address, so the user probably means forwarded connections, or the opposite direction.
         let routers = || self.hosts.iter().filter(|host| host.network.forwards(net.addr()));
         let nearest = routers().find(|host| host.has_route_to(net));
         if nearest.is_none() && !self.knows_all {
@@ -423,11 +427,9 @@ impl<'a> NetworkCheck<'a> {
         interface: &str,
         plan: &mut ObjectPlan,
     ) {
-        if id.action != Action::Allow
-            || id.direction != PolicyType::Ingress
-            || !id.is_for_everybody()
-            || interface == LOOPBACK
-        {
+        let admits_everybody =
+            id.action == Action::Allow && id.direction == PolicyType::Ingress && id.is_for_everybody();
+        if !admits_everybody || interface == LOOPBACK {
             return;
         }
         let others =
