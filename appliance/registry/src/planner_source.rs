@@ -184,7 +184,9 @@ pub(crate) fn member_by_name(reader: &Reader, host: &str) -> Result<Option<Membe
 
 /// Reads from the history the objects that a rollback restores.
 pub async fn read_past(registry: &Registry, rollback: &Rollback) -> Result<Past, ApiError> {
-    let (history, named) = (registry.history(), rollback.undone().unwrap_or(rollback.revision));
+    let history = registry.history();
+    // The revision that the user has named: the one to undo, or else the one to return to.
+    let named = rollback.undone().unwrap_or(rollback.revision);
     if registry.is_future(named) {
         let message = Message::from(format!("there is no revision {named} yet; "))
             .mention("history")
@@ -193,6 +195,7 @@ pub async fn read_past(registry: &Registry, rollback: &Rollback) -> Result<Past,
     }
     let too_old = expired(rollback.revision, history.oldest()?.0);
 
+    // For an undo, find the objects that the undone revision has changed.
     let mut past = Past::default();
     if let Some(undone) = rollback.undone() {
         let outline = history.outline(Revision(undone))?.ok_or_else(|| too_old.clone())?;
@@ -200,7 +203,7 @@ pub async fn read_past(registry: &Registry, rollback: &Rollback) -> Result<Past,
             .extend(outline.changes.iter().filter_map(|change| ResourceKey::parse(change.key.as_str()?)));
     }
 
-    // A rollback of all objects leaves out the bans. A set that only has the name of a ban is ordinary policy.
+    // Without `keys`, the rollback is of all objects except the bans. A set that only has the name of a ban is ordinary policy.
     let keys: Option<BTreeSet<Key>> =
         rollback.keys(&past.undone).map(|keys| keys.iter().map(|key| Key::from(key.path())).collect());
     let not_bans = registry.bans().others(registry.reader())?;
@@ -209,6 +212,7 @@ pub async fn read_past(registry: &Registry, rollback: &Rollback) -> Result<Past,
         None => net_in_key(key).is_none() || not_bans.contains(key),
     };
 
+    // Read the wanted objects as they were at the revision.
     let prefixes = Kind::POLICY.map(prefix).to_vec();
     let (_, current) = registry.reader().list_again(&prefixes, &is_wanted, |_| None)?;
     let records = match history.rewind(current, prefixes, is_wanted, Revision(rollback.revision)).await {

@@ -162,13 +162,11 @@ impl Registry {
 
     /// The error for a decision about a trial that is not open.
     pub fn already_ended(&self, name: &str) -> ApiError {
-        let ended = self.current(&ResourceKey::global(Kind::Trial, name)).ok().and_then(|current| {
-            match current.resource {
-                AnyResource::Trial(trial) => trial.status.phase,
-                _ => None,
-            }
-        });
-        let phase = ended.map_or_else(|| "deleted".to_owned(), |phase| format!("{phase:?}"));
+        let phase = match self.current(&ResourceKey::global(Kind::Trial, name)) {
+            Ok(Current { resource: AnyResource::Trial(trial), .. }) => trial.status.phase,
+            _ => None,
+        };
+        let phase = phase.map_or_else(|| "deleted".to_owned(), |phase| format!("{phase:?}"));
         let why = format!("the trial has ended ({phase}); to try the change again, create a new trial");
         Status::conflict_because(Kind::Trial, name, &why).into()
     }

@@ -65,6 +65,7 @@ enum LabelTest {
 #[derive(Clone, Debug, PartialEq)]
 struct FieldRequirement {
     field: Field,
+    /// True for `=` and `==`, false for `!=`.
     equal: bool,
     value: String,
 }
@@ -140,7 +141,7 @@ impl Selection {
         let labels = view.metadata.labels.as_ref().unwrap_or(&empty);
         let tier = view.spec.tier.as_deref().unwrap_or("");
         self.labels.iter().all(|requirement| requirement.holds(labels.get(&requirement.key)))
-            && self.fields.iter().all(|f| f.field != Field::Tier || (f.value == tier) == f.equal)
+            && self.fields.iter().filter(|f| f.field == Field::Tier).all(|f| (f.value == tier) == f.equal)
     }
 }
 
@@ -199,10 +200,14 @@ impl LabelRequirement {
 }
 
 fn parse_fields(kind: Kind, text: &str) -> Result<Vec<FieldRequirement>, String> {
-    text.split(',').map(str::trim).filter(|term| !term.is_empty()).map(|term| field(kind, term)).collect()
+    text.split(',')
+        .map(str::trim)
+        .filter(|term| !term.is_empty())
+        .map(|term| parse_field(kind, term))
+        .collect()
 }
 
-fn field(kind: Kind, term: &str) -> Result<FieldRequirement, String> {
+fn parse_field(kind: Kind, term: &str) -> Result<FieldRequirement, String> {
     let (name, equal, value) = if let Some((name, value)) = term.split_once("!=") {
         (name, false, value)
     } else if let Some((name, value)) = term.split_once("==").or_else(|| term.split_once('=')) {
@@ -232,7 +237,7 @@ fn parse_labels(text: &str) -> Result<Vec<LabelRequirement>, String> {
     let mut requirements = Vec::new();
     while !rest.is_empty() {
         let (requirement, after) =
-            label(rest).map_err(|why| format!("unable to parse requirement: {why}"))?;
+            parse_label(rest).map_err(|why| format!("unable to parse requirement: {why}"))?;
         requirements.push(requirement);
         rest = match after.trim_start().strip_prefix(',') {
             Some(next) if next.trim().is_empty() => {
@@ -247,24 +252,24 @@ fn parse_labels(text: &str) -> Result<Vec<LabelRequirement>, String> {
 }
 
 /// Parses one requirement at the start of `text` and returns the rest.
-fn label(text: &str) -> Result<(LabelRequirement, &str), String> {
+fn parse_label(text: &str) -> Result<(LabelRequirement, &str), String> {
     if let Some(rest) = text.strip_prefix('!') {
-        let (key, rest) = key(rest.trim_start())?;
+        let (key, rest) = parse_key(rest.trim_start())?;
         return Ok((LabelRequirement { key, test: LabelTest::Absent }, rest));
     }
-    let (key, rest) = key(text)?;
+    let (key, rest) = parse_key(text)?;
     let rest = rest.trim_start();
     let (test, rest) = if let Some(rest) = rest.strip_prefix("!=") {
-        let (value, rest) = value(rest)?;
+        let (value, rest) = parse_value(rest)?;
         (LabelTest::NotIn(vec![value]), rest)
     } else if let Some(rest) = rest.strip_prefix("==").or_else(|| rest.strip_prefix('=')) {
-        let (value, rest) = value(rest)?;
+        let (value, rest) = parse_value(rest)?;
         (LabelTest::In(vec![value]), rest)
-    } else if let Some(rest) = word(rest, "notin") {
-        let (values, rest) = values(rest)?;
+    } else if let Some(rest) = after_keyword(rest, "notin") {
+        let (values, rest) = parse_values(rest)?;
         (LabelTest::NotIn(values), rest)
-    } else if let Some(rest) = word(rest, "in") {
-        let (values, rest) = values(rest)?;
+    } else if let Some(rest) = after_keyword(rest, "in") {
+        let (values, rest) = parse_values(rest)?;
         (LabelTest::In(values), rest)
     } else {
         (LabelTest::Present, rest)
@@ -273,7 +278,7 @@ fn label(text: &str) -> Result<(LabelRequirement, &str), String> {
 }
 
 /// The text after a keyword, if it starts with that keyword.
-fn word<'t>(text: &'t str, word: &str) -> Option<&'t str> {
+fn after_keyword<'t>(text: &'t str, word: &str) -> Option<&'t str> {
     let rest = text.strip_prefix(word)?;
     rest.starts_with(|c: char| c == '(' || c.is_whitespace()).then_some(rest)
 }
@@ -288,7 +293,7 @@ pub(crate) fn is_label_key(key: &str) -> bool {
     is_label_name(name) && key.len() <= LABEL_PREFIX_BYTES_MAX + 1 + LABEL_NAME_BYTES_MAX
 }
 
-fn key(text: &str) -> Result<(String, &str), String> {
+fn parse_key(text: &str) -> Result<(String, &str), String> {
     let (key, rest) = token(text);
     if !is_label_key(key) {
         return Err(format!("{key:?} is not a label key in {text:?}"));
@@ -296,7 +301,7 @@ fn key(text: &str) -> Result<(String, &str), String> {
     Ok((key.to_owned(), rest))
 }
 
-fn value(text: &str) -> Result<(String, &str), String> {
+fn parse_value(text: &str) -> Result<(String, &str), String> {
     let (value, rest) = token(text.trim_start());
     if !(value.is_empty() || is_label_name(value)) {
         return Err(format!("{value:?} is not a label value"));
@@ -305,12 +310,12 @@ fn value(text: &str) -> Result<(String, &str), String> {
 }
 
 /// `(a, b, c)`. As in Kubernetes, an empty item is the empty value.
-fn values(text: &str) -> Result<(Vec<String>, &str), String> {
+fn parse_values(text: &str) -> Result<(Vec<String>, &str), String> {
     let missing = || format!("expected '(' and ')' around the values in {text:?}");
     let inside = text.trim_start().strip_prefix('(').ok_or_else(missing)?;
     let (inside, rest) = inside.split_once(')').ok_or_else(missing)?;
     let each = |item: &str| {
-        let (value, left) = value(item)?;
+        let (value, left) = parse_value(item)?;
         if left.trim().is_empty() { Ok(value) } else { Err(format!("{item:?} is not a label value")) }
     };
     Ok((inside.split(',').map(each).collect::<Result<_, String>>()?, rest))

@@ -65,8 +65,11 @@ fn readable_part(value: &[u8], errors: &FieldErrors) -> Option<AnyResource> {
     let spec = object.get_mut("spec")?.as_object_mut()?;
     let paths: Vec<&str> =
         errors.0.iter().map(|error| error.path.strip_prefix("spec.")).collect::<Option<_>>()?;
+
+    // Remove each field of the spec that contains an error: `ingress` for the path `ingress[0].action`.
     spec.retain(|name, _| !paths.iter().any(|path| path.split(['.', '[']).next() == Some(name)));
 
+    // Name the unknown field after the first error. A plain name gets a suffix, because it would be a known field.
     let first = paths.first()?;
     let unknown =
         if first.contains(['.', '[']) { (*first).to_owned() } else { format!("{first} with this value") };

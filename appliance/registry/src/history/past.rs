@@ -86,6 +86,8 @@ impl History {
     /// there can be several such revisions; the result is one of them.
     pub fn last_until(&self, seconds: u64) -> Result<Option<Revision>, Fatal> {
         let revisions = self.revisions()?;
+
+        // A binary search for the first revision after that time. A revision without a known author counts as earlier.
         let (mut first, mut end) = (0, revisions.len());
         while first < end {
             let middle = first.midpoint(end);
@@ -211,7 +213,11 @@ impl History {
         let mut undone: BTreeMap<Revision, BTreeSet<Key>> = BTreeMap::new();
         let mut last_key = None;
         for (key, changed) in prefixes.iter().flat_map(|prefix| index.under(prefix)) {
-            if *changed >= first && last_key.replace(key) != Some(key) && is_wanted(key) {
+            if *changed < first || last_key == Some(key) {
+                continue;
+            }
+            last_key = Some(key);
+            if is_wanted(key) {
                 undone.entry(*changed).or_default().insert(key.clone());
             }
         }
@@ -239,7 +245,7 @@ impl History {
             return Err(ListError::Removed { key: missing.key.clone(), wanted: revision, oldest });
         }
 
-        // Before the history of bans begins, only those are known that have not changed since.
+        // The history of bans can begin after the revision. A ban whose version of that time is missing is left out without an error.
         records.retain(
             |record| if is_ban(&record.key) { !is_missing(record) } else { !record.value.is_empty() },
         );

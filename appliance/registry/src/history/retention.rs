@@ -80,8 +80,9 @@ impl Retained {
     /// Retains the newest `count` changes of each class. `Class::Object` has no count of its own: such a change stays while it is among the
     /// newest `count` revisions, not counting large rewrites and bans.
     pub(crate) fn newest(classes: &BTreeMap<Revision, Class>, count: usize) -> Retained {
-        let first = |counts: fn(Class) -> bool| {
-            let mut counted = classes.iter().rev().filter(|(_, class)| counts(**class));
+        // The oldest of the newest `count` revisions whose class is counted. With fewer such revisions, all of them stay.
+        let first = |is_counted: fn(Class) -> bool| {
+            let mut counted = classes.iter().rev().filter(|(_, class)| is_counted(**class));
             counted.nth(count - 1).map_or(Revision::ZERO, |(revision, _)| *revision)
         };
         Retained {
@@ -113,6 +114,7 @@ impl Retained {
             records.iter().filter(|(revision, class, _)| self.keeps(*revision, *class)).collect();
         kept.sort_by_key(|(revision, class, _)| (class.importance(), *revision));
 
+        // Drop the least important records first, and among those the oldest, by moving the first revision of their class past them.
         let mut retained = self;
         let mut bytes: u64 = kept.iter().map(|(.., bytes)| bytes).sum();
         for (revision, class, size) in kept {

@@ -68,14 +68,13 @@ impl PolicyCache {
         mut kept: OwnedMutexGuard<Option<Kept>>,
         reader: &Reader,
     ) -> Result<Arc<CachedPolicy>, ApiError> {
+        let is_current = |cached: &CachedPolicy| {
+            cached.revision == reader.revision()
+                && !cached.is_before_restore(reader)
+                && cached.policy.is_at(now(reader))
+        };
         let cached = match kept.as_ref().map(|kept| kept.cached.clone()) {
-            Some(cached)
-                if cached.revision == reader.revision()
-                    && !cached.is_before_restore(reader)
-                    && cached.policy.is_at(now(reader)) =>
-            {
-                cached
-            }
+            Some(cached) if is_current(&cached) => cached,
             _ => {
                 let (cache, reader) = (self.clone(), reader.clone());
                 let read = tokio::task::spawn_blocking(move || cache.temporary(&reader));
@@ -84,6 +83,7 @@ impl PolicyCache {
         };
 
         self.copies().complete = Arc::downgrade(&cached);
+        // If no policy was kept, no task waits to release it, so start one.
         match kept.replace(Kept { cached: cached.clone(), until: Instant::now() + KEPT }) {
             None => {
                 tokio::spawn(release_when_idle(Arc::downgrade(&self.kept)));
@@ -160,12 +160,15 @@ pub fn release(cached: Arc<CachedPolicy>) {
 
 /// Drops the kept policy once no request has used it for [`KEPT`], unless it has PolicyTests.
 async fn release_when_idle(cache: Weak<Mutex<Option<Kept>>>) {
-    let mut end = Some(Instant::now() + KEPT);
-    while let Some(until) = end {
-        tokio::time::sleep_until(until).await;
+    let mut next_check = Some(Instant::now() + KEPT);
+    while let Some(checked_at) = next_check {
+        tokio::time::sleep_until(checked_at).await;
         let Some(cache) = cache.upgrade() else { return };
         let mut kept = cache.lock().await;
-        kept.take_if(|kept| kept.until <= until && policy_tests::count(&kept.cached.policy) == 0);
-        end = kept.as_ref().map(|kept| if kept.until > until { kept.until } else { until + KEPT });
+        kept.take_if(|kept| kept.until <= checked_at && policy_tests::count(&kept.cached.policy) == 0);
+
+        // A policy that is still there was used in the meantime, or has tests.
+        next_check =
+            kept.as_ref().map(|kept| if kept.until > checked_at { kept.until } else { checked_at + KEPT });
     }
 }

@@ -220,11 +220,11 @@ impl CachedPolicy {
         if changes.is_empty() {
             return Arc::clone(&self.policy);
         }
-        self.tried(&changes).unwrap_or_else(|| Arc::new(self.policy.with_changes(changes)))
+        self.remembered_policy(&changes).unwrap_or_else(|| Arc::new(self.policy.with_changes(changes)))
     }
 
     /// The policy that [`CachedPolicy::policy_after`] has remembered, if it was for these changes.
-    fn tried(&self, changes: &Changes) -> Option<Arc<PreparedPolicy>> {
+    fn remembered_policy(&self, changes: &Changes) -> Option<Arc<PreparedPolicy>> {
         let last = self.last_change.lock().unwrap_or_else(PoisonError::into_inner);
         last.as_ref().filter(|(tried, _)| tried == changes).map(|(_, policy)| policy.clone())
     }
@@ -260,17 +260,19 @@ pub fn object_key(key: &Key) -> Option<ResourceKey> {
     ResourceKey::parse(key.as_str()?).filter(|key| kinds().any(|kind| kind == key.kind))
 }
 
-/// Decodes the objects that differ, and all objects of the kind `also`.
-fn changes(before: &Records, after: &Records, also: Option<Kind>) -> Changes {
+/// Decodes the objects that differ between `before` and `after`. Objects of the kind `always_changed` count as different in any case.
+fn changes(before: &Records, after: &Records, always_changed: Option<Kind>) -> Changes {
     // Both maps are sorted, so one pass finds the differences without a search for each key.
     let mut earlier = before.iter().peekable();
     let mut deleted = Vec::new();
     let mut written = Vec::new();
     for (key, record) in after {
-        deleted.extend(std::iter::from_fn(|| earlier.next_if(|(other, _)| *other < key)));
+        while let Some(only_before) = earlier.next_if(|(other, _)| *other < key) {
+            deleted.push(only_before);
+        }
 
         let same_key = earlier.next_if(|(other, _)| *other == key);
-        if Some(key.kind) == also || same_key.is_none_or(|(_, stored)| stored != record) {
+        if Some(key.kind) == always_changed || same_key.is_none_or(|(_, stored)| stored != record) {
             written.push((&**key, Some(record)));
         }
     }
@@ -304,19 +306,19 @@ fn decode_hosts(host_records: &[Record]) -> (ReportedAddresses, Vec<Member>) {
         }
     }
 
-    let with_network = |(mut member, stored): (Member, &MemberRecord)| {
+    let mut converted = convert_members(&members);
+    for (member, stored) in converted.iter_mut().zip(&members) {
         let mut record = networks.remove(&*member.name).unwrap_or_default();
         member.real_interfaces = std::mem::take(&mut record.interfaces);
         member.network = record.into_network();
         member.visibility = stored.visibility(&member.network);
-        member
-    };
-    (reported, hosts(&members).into_iter().zip(&members).map(with_network).collect())
+    }
+    (reported, converted)
 }
 
 /// Converts the records of the members for the evaluator, and adds the connections of the cluster, which no policy can close. An address
 /// that a restricted member advertises is only its claim, so it counts only if the member has connected from it.
-fn hosts(members: &[MemberRecord]) -> Vec<Member> {
+fn convert_members(members: &[MemberRecord]) -> Vec<Member> {
     let trusted = members.iter().filter(|member| !member.restricted);
     let mut common =
         AlwaysOpen::for_node(BTreeSet::new(), trusted.flat_map(MemberRecord::socket_addresses).collect());

@@ -55,8 +55,7 @@ pub(super) struct CostBound {
 /// The result of an exact calculation, which is the starting point of the bound.
 #[derive(Clone, Copy, Default)]
 struct Calculation {
-    /// An upper bound for `Cost::if_copied` at the time of the calculation. `if_copied` is never less than the cost that the limit applies
-    /// to.
+    /// An upper bound for `Cost::if_copied` at the time of the calculation. The limit applies to `Cost::overhead`, which is never greater.
     if_copied: usize,
     /// [`CostBound::added`] at that time.
     added: usize,
@@ -111,18 +110,19 @@ impl CostBound {
     pub(super) fn surely_fits(&self, changes: &[(Key, Arc<SetUse>)]) -> bool {
         let totals =
             changes.iter().fold(self.totals, |totals, (key, new)| totals.replace(self.cost(key), new));
-        let is_same = changes.iter().all(|(key, new)| **new == *self.cost(key).unwrap_or(&SetUse::default()));
+        let is_cost_unchanged =
+            changes.iter().all(|(key, new)| **new == *self.cost(key).unwrap_or(&SetUse::default()));
 
-        let Calculation { if_copied, added } = self.last_calculation;
-        let new = changes
+        // The bound is the last exact result, plus the shares of the changes stored since then, plus the shares of these changes.
+        let stored_shares = self.added.wrapping_sub(self.last_calculation.added);
+        let new_shares = changes
             .iter()
             .map(|(key, new)| self.share_of_change(totals, key, new))
             .fold(0, usize::saturating_add);
-        let if_copied = if_copied.saturating_add(self.added.wrapping_sub(added)).saturating_add(new);
+        let bound = self.last_calculation.if_copied.saturating_add(stored_shares).saturating_add(new_shares);
 
-        is_same
-            || (totals.networks <= NETWORKS_MAX
-                && totals.overhead_at_most().min(if_copied) <= SELECTOR_COST_MAX)
+        is_cost_unchanged
+            || (totals.networks <= NETWORKS_MAX && totals.overhead_at_most().min(bound) <= SELECTOR_COST_MAX)
     }
 
     /// The most by which a change can lower the cost: it removes the objects that it replaces, and new labels of a profile can end matches.

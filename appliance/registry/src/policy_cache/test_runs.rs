@@ -84,6 +84,7 @@ impl TestRuns {
     ) -> Option<RunResult> {
         let mut run = self.find_or_start(policy, change, work);
         run.asked.notify_one();
+        // There is no result if the time is over, or if the run was stopped.
         let result = timeout(WAIT_MAX, run.result.wait_for(Option::is_some)).await.ok()?.ok()?.clone()?;
         if result.is_err() {
             // The next attempt may have more processor time.
@@ -97,7 +98,8 @@ impl TestRuns {
 
         // Forget the runs for an earlier policy, and those that were abandoned. Dropping the last receiver of a result stops its run.
         runs.retain(|run| {
-            run.policy.as_ptr() == Arc::as_ptr(policy) && (run.is_running() || run.result.borrow().is_some())
+            let is_for_this_policy = run.policy.as_ptr() == Arc::as_ptr(policy);
+            is_for_this_policy && (run.is_running() || run.result.borrow().is_some())
         });
         if let Some(run) = runs.iter().find(|run| run.change == change) {
             return run.clone();
@@ -117,9 +119,11 @@ impl TestRuns {
     async fn supervise(self, work: impl Work, asked: Arc<Notify>, sender: watch::Sender<Option<RunResult>>) {
         let calculation = async {
             let permit = self.running.acquire_owned().await;
+            // The permit moves to the thread, which holds it until the work has returned.
             parallel::calculate(move |may_continue| (work(may_continue), permit).0).await?
         };
-        let is_wanted = async {
+        // Completes if the run is long and too many others are long too, or if no request has asked for it within `ABANDONED_AFTER`.
+        let given_up = async {
             sleep(WAIT_MAX).await;
             let Ok(_long) = self.long.try_acquire() else { return };
             while timeout(ABANDONED_AFTER, asked.notified()).await.is_ok() {}
@@ -127,7 +131,7 @@ impl TestRuns {
 
         tokio::select! {
             result = calculation => drop(sender.send_replace(Some(result))),
-            () = is_wanted => {}
+            () = given_up => {}
             () = sender.closed() => {}
         }
     }

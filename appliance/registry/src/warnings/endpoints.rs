@@ -22,7 +22,11 @@ pub(super) fn first_workload(objects: &Objects<'_>, written: &Written<'_>) -> Op
     let endpoints = written.of_kind(Kind::WorkloadEndpoint);
     let exists = |key: &&ResourceKey| objects.get::<Labelled>(key).is_some();
     let new = endpoints.filter(exists).count();
-    let all = (new > 0).then(|| objects.labelled(Kind::WorkloadEndpoint, OBJECTS_MAX))??;
+    if new == 0 {
+        return None;
+    }
+
+    let all = objects.labelled(Kind::WorkloadEndpoint, OBJECTS_MAX)?;
     (all.len() == new).then(|| {
         "from now on, all hosts close the interfaces that the setting interfacePrefix marks as those of workloads (cali…), except \
          those with a WorkloadEndpoint"
@@ -38,13 +42,13 @@ pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>) -> Vec<Message
             configuration.spec.interface_exclude.is_some() || configuration.spec.interface_prefix.is_some()
         })
     };
-    let all_can_change = written.of_kind(Kind::FelixConfiguration).any(sets_interfaces);
-    if !all_can_change && written.of_kind(Kind::HostEndpoint).next().is_none() {
+    let affects_all_endpoints = written.of_kind(Kind::FelixConfiguration).any(sets_interfaces);
+    if !affects_all_endpoints && written.of_kind(Kind::HostEndpoint).next().is_none() {
         return Vec::new();
     }
 
     let Some(mut all) = objects.labelled(Kind::HostEndpoint, OBJECTS_MAX) else { return Vec::new() };
-    if !all_can_change {
+    if !affects_all_endpoints {
         // An endpoint affects only the others of its host.
         let endpoints = written.of_kind(Kind::HostEndpoint).filter_map(|key| objects.get::<Labelled>(key));
         let hosts: BTreeSet<String> = endpoints.map(|endpoint| endpoint.spec.node).collect();
@@ -56,7 +60,8 @@ pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>) -> Vec<Message
         .collect();
 
     let (new, old): (Vec<_>, Vec<_>) = all.iter().partition(|(key, _)| written.contains(key));
-    let mut warnings = ignored(objects, new.iter().chain(old.iter().filter(|_| all_can_change)).copied());
+    let affected_old = if affects_all_endpoints { old } else { Vec::new() };
+    let mut warnings = ignored(objects, new.iter().chain(&affected_old).copied());
     warnings.extend(duplicates(&all, written));
     warnings.extend(outside_protection(&all, &new));
     warnings.extend(missing_profiles(objects, &new));
@@ -130,16 +135,17 @@ fn duplicates(all: &[Endpoint], written: &Written<'_>) -> Vec<Message> {
         }
     }
 
+    // The first endpoint of each group has the smallest name. Pair it with each other one, if the write has one of the two.
     let mut pairs = BTreeSet::new();
     for ((node, place), endpoints) in by_interface {
         // Two interfaces can have the same address. An endpoint without an interface name applies to both.
-        let same = |a: &Labelled, b: &Labelled| {
+        let share_interface = |a: &Labelled, b: &Labelled| {
             let (a, b) = (&a.spec.interface_name, &b.spec.interface_name);
             a == b || a.is_empty() || b.is_empty()
         };
         let [(first, winner), others @ ..] = endpoints.as_slice() else { continue };
         for (key, other) in others {
-            if same(winner, other) && (written.contains(first) || written.contains(key)) {
+            if share_interface(winner, other) && (written.contains(first) || written.contains(key)) {
                 pairs.insert((key, first, node, place));
             }
         }

@@ -35,10 +35,11 @@ pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>, this_host: &Ss
             warnings.push(warning("spec.nodeSelector", text));
             continue;
         }
-        let host = key.name.strip_prefix(NODE_PREFIX).filter(|name| !objects.has_host(name));
-        warnings.extend(
-            host.map(|name| warning("", format!("{key} applies to no host: there is no host {name}"))),
-        );
+        if let Some(name) = key.name.strip_prefix(NODE_PREFIX)
+            && !objects.has_host(name)
+        {
+            warnings.push(warning("", format!("{key} applies to no host: there is no host {name}")));
+        }
 
         // Only the SSH ports of this host are known for certain. For another host, guess them.
         let is_known = !is_for_other_node(&key.name, this_host.node) && !this_host.ports.is_empty();
@@ -52,7 +53,9 @@ pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>, this_host: &Ss
 
         // One open port is enough for a login, so warn only if none stays open.
         let protected_ssh = Ssh::of(&stored);
-        match key.name.strip_prefix(NODE_PREFIX).filter(|_| is_as_protect_wrote_it(spec, &protected_ssh)) {
+        let protected_host =
+            key.name.strip_prefix(NODE_PREFIX).filter(|_| is_as_protect_wrote_it(spec, &protected_ssh));
+        match protected_host {
             Some(host) if ssh_ports.iter().all(|port| !protected_ssh.ports.contains(port)) => {
                 warnings.extend(ssh_ports.iter().map(|port| {
                     format!(
@@ -63,6 +66,7 @@ pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>, this_host: &Ss
             }
             Some(_) => {}
             None => {
+                // This is `None` as soon as one port has no restriction.
                 let problems: Option<Vec<String>> =
                     ssh_ports.iter().map(|port| ssh_restriction(spec, *port)).collect();
                 warnings.extend(problems.into_iter().flatten().map(|problem| {

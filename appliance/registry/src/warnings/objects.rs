@@ -131,7 +131,7 @@ impl<'a> Objects<'a> {
 }
 
 impl Objects<'_> {
-    /// Whether the cluster has a member with this name, or an endpoint of a host with this name.
+    /// Whether the cluster has a member with this name, or an endpoint of a host with this name. Also true if the endpoints cannot be read.
     pub(crate) fn has_host(&self, name: &str) -> bool {
         self.reader.contains(&records::name_key(name))
             || self

@@ -59,11 +59,12 @@ pub(super) fn check(
     comparer: &Comparer,
 ) -> Vec<String> {
     let count = |kind: &Kind| objects.count(*kind, POLICIES_MAX).max(written.of_kind(*kind).count());
-    let is_written = KINDS.iter().any(|kind| written.of_kind(*kind).next().is_some());
-    if !is_written || KINDS.iter().map(count).sum::<usize>() > POLICIES_MAX {
+    let writes_policy = KINDS.iter().any(|kind| written.of_kind(*kind).next().is_some());
+    if !writes_policy || KINDS.iter().map(count).sum::<usize>() > POLICIES_MAX {
         return Vec::new();
     }
 
+    // Read the policies, and sort them in the order in which hosts evaluate them.
     let small = KINDS.into_iter().filter(|kind| objects.bytes(*kind) <= POLICY_BYTES_MAX);
     let stored: Vec<_> =
         small.map(|kind| (kind, objects.all_from(decoded, kind, POLICIES_MAX).unwrap_or_default())).collect();
@@ -133,20 +134,21 @@ impl<'a> Policy<'a> {
                 return None;
             }
             // No packet of the Deny gets past the first rule that covers it.
-            let first = earlier_rules.iter().position(|rule| rule.decides() && comparer.covers(rule, deny));
+            let covering =
+                earlier_rules.iter().position(|rule| rule.decides() && comparer.covers(rule, deny));
             let is_exception =
                 |allow: &Conditions<'_>| comparer.covers(deny, allow) && !comparer.covers(allow, deny);
             let hides = |rule: &Conditions<'_>| comparer.overlap(rule, deny) && !is_exception(rule);
-            let reached = &earlier_rules[..first.map_or(earlier_rules.len(), |first| first + 1)];
+            let reached = &earlier_rules[..covering.map_or(earlier_rules.len(), |index| index + 1)];
             reached.iter().position(|rule| rule.rule.action == Action::Allow && hides(rule))
         })?;
 
-        let is_shared = self.selects_all_of(later)
+        let share_endpoint = self.selects_all_of(later)
             || later.selects_all_of(self)
             || matcher.endpoints().any(|endpoint| {
                 [self, later].iter().all(|policy| policy.selector.matches(&endpoint.metadata.labels))
             });
-        is_shared.then(|| {
+        share_endpoint.then(|| {
             loses_by_name(
                 &format!("{}: {path}[{hidden}]", later.key),
                 &format!("{} {path}[{hiding}]", self.key),
@@ -156,7 +158,8 @@ impl<'a> Policy<'a> {
 
     /// Warns of a rule of `later` that no packet reaches, because a rule of this policy decides all of its packets.
     fn hides(&self, later: &Policy<'_>, comparer: &Comparer) -> Option<String> {
-        if !self.selects_all_of(later) || (later.spec.apply_on_forward && !self.spec.apply_on_forward) {
+        let only_later_sees_forwarded = later.spec.apply_on_forward && !self.spec.apply_on_forward;
+        if !self.selects_all_of(later) || only_later_sees_forwarded {
             return None;
         }
 

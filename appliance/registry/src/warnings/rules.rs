@@ -117,7 +117,8 @@ fn failsafes(
     };
 
     // An object with a namespace applies to no host. The empty name stands for a host without settings of its own.
-    let nodes: Vec<&str> = match (namespace, matcher.endpoints().next().is_none()) {
+    let has_no_endpoints = matcher.endpoints().next().is_none();
+    let nodes: Vec<&str> = match (namespace, has_no_endpoints) {
         (Some(_), _) => Vec::new(),
         (None, true) => vec![""],
         (None, false) => {
@@ -169,8 +170,9 @@ fn overriding_port(
         match *action {
             // The operator expects that other peers cannot use the port.
             Action::Allow => {
-                failsafe.net.is_none_or(|net| net.prefix_len() == 0)
-                    && failsafe.interface.is_none()
+                let is_open_to_all =
+                    failsafe.net.is_none_or(|net| net.prefix_len() == 0) && failsafe.interface.is_none();
+                is_open_to_all
                     && destination.ports.contains(&Port::single(failsafe.port))
                     && restricts_addresses(peer)
             }

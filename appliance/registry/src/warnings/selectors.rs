@@ -27,7 +27,8 @@ const COMPARED_OBJECTS_MAX: usize = 5_000;
 pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>, matcher: &Matcher<'_>) -> Vec<Message> {
     let of_kinds = |kinds: &'static [Kind]| kinds.iter().flat_map(|kind| written.of_kind(*kind));
     let policies = || of_kinds(&[Kind::GlobalNetworkPolicy, Kind::NetworkPolicy]);
-    if policies().chain(written.of_kind(Kind::Profile)).next().is_none() || matcher.is_empty() {
+    let writes_rules = policies().chain(written.of_kind(Kind::Profile)).next().is_some();
+    if !writes_rules || matcher.is_empty() {
         return Vec::new();
     }
     let mut warnings = Vec::new();
@@ -109,12 +110,14 @@ impl<'a> Matcher<'a> {
                 is_suitable(endpoint) && selector.matches(&endpoint.metadata.labels)
             })
         };
-        if !selects(|_| true) {
+        let any_endpoint = |_: &Labelled| true;
+        let of_one_host_interface =
+            |endpoint: &Labelled| endpoint.is_host() && endpoint.spec.interface_name != ANY_INTERFACE;
+
+        if !selects(any_endpoint) {
             let text = format!("{key}: the selector matches no endpoint at present");
             Some(Message::from(text).about(key, if spec.selector.is_empty() { "" } else { "spec.selector" }))
-        } else if spec.do_not_track
-            && !selects(|endpoint| endpoint.is_host() && endpoint.spec.interface_name != ANY_INTERFACE)
-        {
+        } else if spec.do_not_track && !selects(of_one_host_interface) {
             let text = "has no effect at present: it needs a HostEndpoint for one interface, and the selector matches none";
             Some(FieldWarning::new("spec.doNotTrack", text).in_object(key))
         } else if spec.pre_dnat && !selects(Labelled::is_host) {
@@ -184,7 +187,9 @@ impl<'a> Matcher<'a> {
 
     /// Counts one comparison, and returns whether it is within [`COMPARISONS_MAX`].
     fn may_compare(&self) -> bool {
-        self.comparisons_left.replace(self.comparisons_left.get().saturating_sub(1)) > 0
+        let left = self.comparisons_left.get();
+        self.comparisons_left.set(left.saturating_sub(1));
+        left > 0
     }
 
     fn all_endpoints(&self) -> Option<&[Arc<Labelled>]> {

@@ -22,9 +22,10 @@ pub fn after_write(reader: &Reader, kept: &Kept, revision: Revision, unstored: &
 
     // For a real write, they are in the history. The whole change is read only if it has an endpoint, because it can have large objects.
     let outline = reader.outline(revision).ok().flatten().filter(|_| unstored.is_empty());
-    if outline.is_some_and(|outline| {
+    let changed_endpoint = outline.is_some_and(|outline| {
         outline.changes.iter().any(|change| change.existed && change.key.starts_with(&prefix))
-    }) {
+    });
+    if changed_endpoint {
         let events =
             reader.past_change(revision).ok().flatten().map(|change| change.events).unwrap_or_default();
         before.extend(events.iter().filter_map(|event| event.before.clone()));
@@ -47,7 +48,10 @@ pub fn without(reader: &Reader, kept: &Kept, unstored: &[Op], before: &[Record])
         let new = objects.get::<Labelled>(&ResourceKey::global(Kind::HostEndpoint, &old.metadata.name));
         is_member && !new.is_some_and(|new| covers(&new, old))
     });
-    let Some(all) = before.first().and_then(|_| objects.labelled(Kind::HostEndpoint, OBJECTS_MAX)) else {
+    if before.is_empty() {
+        return Vec::new();
+    }
+    let Some(all) = objects.labelled(Kind::HostEndpoint, OBJECTS_MAX) else {
         return Vec::new();
     };
 
@@ -62,14 +66,15 @@ pub fn without(reader: &Reader, kept: &Kept, unstored: &[Op], before: &[Record])
         // If the endpoint has changed between an interface name and addresses, it may still mean the same interface. Only the host knows
         // that, so the warning names the exception.
         let new = all.iter().find(|new| new.metadata.name == *name && new.spec.node == *node);
-        let exception =
-            match new.map(|new| (&new.spec.interface_name[..], &old.spec.interface_name[..], &new.spec)) {
-                Some(("", old, new)) if old != ANY_INTERFACE => {
-                    format!(", unless it has {}", new.expected_ips.join(" or "))
-                }
-                Some((new, "", _)) => format!(", unless it is {new}"),
-                _ => String::new(),
-            };
+        let exception = match new.map(|new| &new.spec) {
+            Some(new) if new.interface_name.is_empty() && old.spec.interface_name != ANY_INTERFACE => {
+                format!(", unless it has {}", new.expected_ips.join(" or "))
+            }
+            Some(new) if old.spec.interface_name.is_empty() => {
+                format!(", unless it is {}", new.interface_name)
+            }
+            _ => String::new(),
+        };
 
         let key = ResourceKey::global(Kind::HostEndpoint, name);
         let text = format!(
@@ -80,7 +85,8 @@ pub fn without(reader: &Reader, kept: &Kept, unstored: &[Op], before: &[Record])
     before.iter().filter(|old| !all.iter().any(|other| covers(other, old))).map(warning).collect()
 }
 
-/// Whether the first endpoint applies to the interface of the second one.
+/// Whether the first endpoint applies to the interface of the second one. An endpoint with an empty interface name finds its interface by
+/// its addresses.
 fn covers(Labelled { spec: new, .. }: &Labelled, Labelled { spec: old, .. }: &Labelled) -> bool {
     let is_same = match (new.interface_name.as_str(), old.interface_name.as_str()) {
         (ANY_INTERFACE, _) => true,

@@ -162,12 +162,15 @@ impl Audit {
         for key in keys {
             self.findings.remove(&key);
             // The name of a ban has its address, so most bans need not be read.
-            if net_in_key(&key).is_some_and(|net| !self.concerns(net)) && !not_bans.contains(&key) {
+            let is_unrelated_ban =
+                net_in_key(&key).is_some_and(|net| !self.concerns(net)) && !not_bans.contains(&key);
+            if is_unrelated_ban {
                 continue;
             }
             let Some(record) = reader.get(&key)? else { continue };
             let Some(block) = stored::with_block_label(&key, &record.value) else { continue };
 
+            // The remainder is what the block keeps without the networks of `never-block`. Store it if possible, or else add a finding.
             let mut findings = self.blocked_members(&block);
             match Remainder::of(&block, &self.never) {
                 Remainder::Unaffected => {}

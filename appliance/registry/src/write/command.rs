@@ -75,6 +75,7 @@ impl Write<'_> {
             trial_expiry::expire(self.registry, &self.author, &open).await?;
         }
 
+        // A trial does not store the operations that it tries, so each attempt notes them here for the result.
         let mut unstored = Vec::new();
         let plan = || {
             let (plan, object_plan) = off_runtime(|| self.plan_with_retries(command, options))?;
@@ -128,6 +129,7 @@ impl Write<'_> {
             changes.iter().filter(|change| change.key.kind.info().writers != Writers::Operators);
         of_administrators.chain(&changes).try_for_each(command.authorise)?;
 
+        // Plan the start of a trial if the command has one and changes something, or else a direct write.
         let plan = match command.trial {
             Some(new) if !changes.is_empty() => {
                 let trial = trial::opened(new.with(&changes), &self.author)?;
@@ -138,7 +140,10 @@ impl Write<'_> {
             _ => self.plan_changes(&changes, options).map(|(plan, _)| plan),
         };
         let mut plan = plan.map_err(|refused| describe(refused, &changes))?;
-        if command.trial.is_none() && matches!(command.request, Request::Refresh(list) if !list.is_accepted) {
+
+        // A download that has passed its checks needs no trial. One that a user has accepted in spite of them is an ordinary change.
+        let is_checked_download = matches!(command.request, Request::Refresh(list) if !list.is_accepted);
+        if command.trial.is_none() && is_checked_download {
             plan.purpose = Purpose::Refresh;
         }
 

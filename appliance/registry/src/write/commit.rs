@@ -62,7 +62,8 @@ impl<'a> Commit<'a> {
             self.request.set_reason(change_cause::of_write(reader, &ops));
         }
 
-        // Bind the request id before the first step. If that fails, the result is a failed condition or that of an earlier request.
+        // Bind the request id before the first step: `propose` sets `is_bound` if the read has found the current object. Otherwise `read`
+        // is `None` for a failed condition, or the result of an earlier request.
         if !steps.is_empty() && !self.is_bound {
             let then = vec![Op::Get { key: self.key.clone() }];
             let read = self.propose(Proposal { compare: compare.clone(), then, is_bulk: false }).await?;

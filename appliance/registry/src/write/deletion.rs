@@ -106,6 +106,7 @@ pub(super) fn removal(object: &Record, cascade: Cascade, time: &str) -> WritePla
     plan.compare = [vec![unchanged(object)], cascade.guard].concat();
     plan.ops = [object.key.clone()].into_iter().chain(cascade.keys).map(|key| Op::Delete { key }).collect();
 
+    // Separate the dependents that can be deleted from those that can only be marked.
     let (mut deleted, mut marks) = (Vec::new(), Vec::new());
     for record in cascade.dependents {
         match deletion_step(&record, time) {
@@ -118,6 +119,7 @@ pub(super) fn removal(object: &Record, cascade: Cascade, time: &str) -> WritePla
         }
     }
 
+    // A single batch fits into the command that deletes the object. Anything more needs steps.
     let batches = batches(deleted);
     if batches.len() == 1 && marks.is_empty() {
         plan.ops.extend(batches.concat());

@@ -74,9 +74,9 @@ impl ExpiryIndex {
         }
 
         let ended = self.objects.iter().filter(|(_, (_, end))| *end <= now);
-        let objects = ended.map(|(key, (revision, _))| (key.clone(), *revision)).collect();
+        let other_than_bans = ended.map(|(key, (revision, _))| (key.clone(), *revision)).collect();
         // Bans have a history of their own, so they do not share a revision with other objects.
-        for expired in [objects, registry.bans().ended(registry.reader(), now)?] {
+        for expired in [other_than_bans, registry.bans().ended(registry.reader(), now)?] {
             let changes = ExpiryIndex::changes(registry, &expired, now)?;
             if !changes.is_empty() {
                 let write = Write::by_node(registry, author::node(node_name, "expired"));
@@ -133,8 +133,8 @@ impl ExpiryIndex {
 /// The time at which an object or its next part expires. `None` for a permanent object, a ban, or an object that is being deleted.
 fn end(record: &Record) -> Option<Time> {
     // Most objects have no end, and need not be decoded.
-    str::from_utf8(&record.value).ok().filter(|text| text.contains(EXPIRES))?;
-    if bans::records::decode(&record.key, &record.value).is_some() {
+    let may_expire = str::from_utf8(&record.value).is_ok_and(|text| text.contains(EXPIRES));
+    if !may_expire || bans::records::decode(&record.key, &record.value).is_some() {
         return None;
     }
     let object = stored::decode(&ResourceKey::parse(record.key.as_str()?)?, &record.value).ok()?;

@@ -86,15 +86,18 @@ impl<'a> Guard<'a> {
     /// Notes the revision of [`TEST_GUARD`], and must be called before each plan. If the plan or the tests then read a newer policy, the
     /// condition of the write fails.
     pub(super) fn begin(&mut self) -> Result<(), ApiError> {
-        (self.before, self.is_tested, self.broken) = (self.revision()?, false, Arc::default());
+        self.before = self.revision()?;
+        self.is_tested = false;
+        self.broken = Arc::default();
         Ok(())
     }
 
     /// Waits until no other tested write of this member runs, because only one of two concurrent ones could succeed. Returns whether this
     /// call has taken the lock, so that the plan may be out of date.
     pub(super) async fn wait_for_turn(&mut self, plan: &WritePlan) -> Result<bool, ApiError> {
-        let is_tested = self.client.is_some() && first_object(self.without_bans(plan.all_ops())).is_some();
-        if self.dry_run || self.turn.is_some() || !is_tested || !self.has_tests(plan.all_ops()) {
+        let client_writes_policy =
+            self.client.is_some() && first_object(self.without_bans(plan.all_ops())).is_some();
+        if self.dry_run || self.turn.is_some() || !client_writes_policy || !self.has_tests(plan.all_ops()) {
             return Ok(false);
         }
         self.turn =
@@ -120,7 +123,9 @@ impl<'a> Guard<'a> {
             _ if plan.steps.is_empty() => (&plan.ops).into(),
             _ => plan.all_ops().cloned().collect(),
         };
-        self.addresses.outsider.map_or(Ok(()), |address| cluster_access::check_write(&ops, address))?;
+        if let Some(address) = self.addresses.outsider {
+            cluster_access::check_write(&ops, address)?;
+        }
         own_blocks::check(self.registry.reader(), &ops, self.addresses)?;
         self.registry.bans().check_limit(self.registry.reader(), &ops)?;
 
@@ -135,7 +140,9 @@ impl<'a> Guard<'a> {
         let has_tests = self.has_tests(ops.iter());
         if has_tests && !client.is_skipped {
             self.broken = self.broken_cases(&ops, &plan.purpose).await?;
-            refusal(&object, &self.broken).map_or(Ok(()), Err)?;
+            if let Some(error) = refusal(&object, &self.broken) {
+                return Err(error);
+            }
         }
 
         if !self.dry_run && !matches!(plan.purpose, Purpose::StartTrial(_)) {
@@ -258,8 +265,12 @@ impl<'a> Guard<'a> {
         let first = plan.steps.first_mut().map_or(&mut plan.compare, |step| &mut step.compare);
         first.push(Compare::ModRevision { key: key.clone(), equals: self.before });
 
+        if !has_tests {
+            return;
+        }
+
         let commands = [&mut plan.ops].into_iter().chain(plan.steps.iter_mut().map(|step| &mut step.ops));
-        for (number, ops) in commands.enumerate().filter(|_| has_tests) {
+        for (number, ops) in commands.enumerate() {
             // The store ignores a put of the same value, so each command has another one.
             ops.push(Op::Put { key: key.clone(), value: format!("{}.{number}", self.before).into_bytes() });
         }

@@ -34,7 +34,8 @@ use crate::registry::Registry;
 impl Protector for Registry {
     async fn protect(&self, host: &JoiningHost) -> Result<Protection, JoinRefusal> {
         let (name, warnings) = (&host.member.name, Warnings::default());
-        let tests = TestCheck::new(false, warnings.clone());
+        let skip_tests = false;
+        let tests = TestCheck::new(skip_tests, warnings.clone());
         let write = Write::by_client(
             self,
             author::node(name, "joins the cluster"),
@@ -56,7 +57,8 @@ impl Registry {
         member: &MemberRecord,
         objects: &[AnyResource],
     ) -> Result<(), ApiError> {
-        let tests = TestCheck::new(false, Warnings::default());
+        let skip_tests = false;
+        let tests = TestCheck::new(skip_tests, Warnings::default());
         let author = author::node(&member.name, "brings its rules along");
         let write = Write::by_client(self, author, &tests, ClientAddresses::default());
         let plan = || {
@@ -65,7 +67,7 @@ impl Registry {
             Ok((write.plan_join(member, &object_plan, &source)?, ()))
         };
 
-        write.run(None, false, || off_runtime(plan)).await.map(drop).map_err(Refused::into_first)
+        write.run_join(|| off_runtime(plan)).await.map(drop)
     }
 
     /// Adds SSH ports that a host has found after its join, up to `limit` in all, with the guards of a join. Writes nothing unless the
@@ -77,7 +79,8 @@ impl Registry {
         ports: &BTreeSet<u16>,
         limit: usize,
     ) -> Result<Option<Revision>, ApiError> {
-        let tests = TestCheck::new(false, Warnings::default());
+        let skip_tests = false;
+        let tests = TestCheck::new(skip_tests, Warnings::default());
         let author = author::node(&member.name, "has found its SSH server after the join");
         let write = Write::by_client(self, author, &tests, ClientAddresses::default());
         let plan = || {
@@ -89,7 +92,7 @@ impl Registry {
             }
             Ok((write.plan_join(member, &object_plan, &source)?, ()))
         };
-        Ok(match write.run(None, false, plan).await.map_err(Refused::into_first)? {
+        Ok(match write.run_join(plan).await? {
             Outcome::Committed { revision, .. } => Some(revision),
             Outcome::Unstored { .. } => None,
         })
@@ -128,7 +131,8 @@ impl Registry {
         kept: &KeptProtection,
     ) -> Result<bool, ApiError> {
         // The host is closed already, so a test that fails must not be the reason why it opens.
-        let tests = TestCheck::new(true, Warnings::default());
+        let skip_tests = true;
+        let tests = TestCheck::new(skip_tests, Warnings::default());
         let write = Write::by_client(self, author, &tests, ClientAddresses::default());
         let plan = || {
             let source = StoreSource::new(self)?;
@@ -139,10 +143,7 @@ impl Registry {
 
         let (_, is_missing) = plan().map_err(Refused::into_first)?;
         if is_missing {
-            write
-                .run(None, false, || plan().map(|(plan, _)| (plan, ())))
-                .await
-                .map_err(Refused::into_first)?;
+            write.run_join(|| plan().map(|(plan, _)| (plan, ()))).await?;
         }
         Ok(is_missing)
     }
@@ -152,7 +153,8 @@ impl Write<'_> {
     /// Plans the protection that the token gives to a host, runs the guards, and returns the conditions and operations without committing
     /// them.
     async fn protect_joining(&self, host: &JoiningHost) -> Result<Protection, ApiError> {
-        let mut guard = Guard::new(self.registry, &self.author, self.client, &self.addresses, false);
+        let dry_run = false;
+        let mut guard = Guard::new(self.registry, &self.author, self.client, &self.addresses, dry_run);
         guard.begin()?;
 
         let source = StoreSource::new(self.registry)?;
@@ -171,6 +173,15 @@ impl Write<'_> {
         guard.check(&mut plan).await?;
         guard.warn();
         Ok(Protection { compare: plan.compare, then: plan.ops })
+    }
+
+    /// Runs the pipeline for a plan of `plan_join`, which is a transaction and never a dry run.
+    async fn run_join(
+        &self,
+        plan: impl FnMut() -> Result<(WritePlan, ()), Refused>,
+    ) -> Result<Outcome<()>, ApiError> {
+        let (single_object, dry_run) = (None, false);
+        self.run(single_object, dry_run, plan).await.map_err(Refused::into_first)
     }
 
     /// Turns the objects of the planner into the write of a join.

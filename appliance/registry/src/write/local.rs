@@ -37,6 +37,8 @@ impl Write<'_> {
             let mut source = StoreSource::new(self.registry)?;
             source.local = objects.values().map(|local| local.object.clone()).collect();
             let plan = command.request.plan(&source, command.facts)?;
+
+            // Change a copy, so that an error or a dry run leaves the objects as they are.
             let mut changed = objects.clone();
             let commands = self.apply_locally(&plan, command, &mut changed)?;
             if !command.dry_run {
@@ -127,7 +129,8 @@ fn free_timer(objects: &LocalObjects) -> Result<u16, ApiError> {
 fn adjust_tier(objects: &mut LocalObjects) {
     let policies = objects.values().filter(|local| local.object.policy().is_some());
     let Some(last) = policies.map(|local| local.ends).max() else {
-        return objects.retain(|key, _| key.kind != Kind::Tier);
+        objects.retain(|key, _| key.kind != Kind::Tier);
+        return;
     };
     for tier in objects.values_mut().filter(|local| local.object.kind() == Kind::Tier) {
         tier.ends = last;

@@ -182,7 +182,9 @@ impl<'a> Write<'a> {
     ) -> Result<Option<Outcome<T>>, Refused> {
         let reader = self.registry.reader();
         let mut guard = Guard::new(self.registry, &self.author, self.client, &self.addresses, dry_run);
-        let (mut is_fresh, mut conflicts) = (dry_run, 0);
+        let mut conflicts = 0;
+        // Whether this node has caught up with the leader during this request. A dry run has no commit that would notice an old state.
+        let mut is_fresh = dry_run;
         if is_fresh {
             self.registry.wait_until_fresh(Freshness::Latest).await?;
         }
@@ -192,6 +194,7 @@ impl<'a> Write<'a> {
             guard.begin()?;
             let mut checked = plan();
             if let Ok((plan, _)) = &mut checked {
+                // The store can change while this write waits for its turn, and then the plan is out of date.
                 if guard.wait_for_turn(plan).await? && reader.revision() != revision {
                     continue;
                 }
@@ -208,7 +211,9 @@ impl<'a> Write<'a> {
                     }
 
                     // A condition has failed, so catch up and plan again. The guard has its own limit for writes that were overtaken.
-                    conflicts += usize::from(!guard.was_overtaken()?);
+                    if !guard.was_overtaken()? {
+                        conflicts += 1;
+                    }
                     self.registry.wait_until_fresh(Freshness::Latest).await?;
                     is_fresh = true;
                     continue;
@@ -219,7 +224,8 @@ impl<'a> Write<'a> {
             };
 
             // A refusal, or the result that nothing changes, counts only if it was calculated from the current state.
-            if !std::mem::replace(&mut is_fresh, true) {
+            if !is_fresh {
+                is_fresh = true;
                 self.registry.wait_until_fresh(Freshness::Latest).await?;
                 if reader.revision() != revision {
                     continue;

@@ -79,9 +79,9 @@ impl Check<'_> {
     /// Why `net` must not be blocked, if it contains a peer of the user's tunnel.
     fn tunnel_refusal(&mut self, block: &AnyResource, net: IpNet) -> Result<Option<String>, ApiError> {
         for (address, tunnel) in self.tunnel_peers.range(net.network()..=net.broadcast()) {
-            // If the stored list has the peer already, the tunnel works despite the block, because this host opens it. So the update is
-            // safe.
-            if !self.stored_lists.contain(self.reader, block, *address)? {
+            // A peer that the stored list has already is no reason to refuse. The tunnel works despite that block, because this host is
+            // the side that opens the connection.
+            if !self.stored_lists.already_blocks(self.reader, block, *address)? {
                 return Ok(Some(format!(
                     "{} a peer of the tunnel {tunnel}, which carries your SSH session: the block can lock you out",
                     subject(net, *address)
@@ -101,7 +101,7 @@ impl Check<'_> {
 
         for (address, owner) in self.members.range(net.network()..=net.broadcast()) {
             // A member that has moved to an address of a list must not stop the updates of that list.
-            if self.stored_lists.contain(self.reader, block, *address)? {
+            if self.stored_lists.already_blocks(self.reader, block, *address)? {
                 continue;
             }
             return Ok(Some(format!(
@@ -116,7 +116,12 @@ impl Check<'_> {
 
 impl StoredLists {
     /// Whether the block is a part of a list that has this address already.
-    fn contain(&mut self, reader: &Reader, block: &AnyResource, address: IpAddr) -> Result<bool, ApiError> {
+    fn already_blocks(
+        &mut self,
+        reader: &Reader,
+        block: &AnyResource,
+        address: IpAddr,
+    ) -> Result<bool, ApiError> {
         let Some(list) = block.meta().labels.get(LIST) else { return Ok(false) };
         if !self.0.contains_key(list) {
             self.0.insert(list.clone(), stored_list(reader, list)?);

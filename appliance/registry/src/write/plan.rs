@@ -125,6 +125,8 @@ impl WritePlan {
             return Err(Status::forbidden(next.kind(), &next.meta().name, &why).into());
         }
 
+        // A required object that this transaction changes must exist after it. Any other one must exist in the store, which becomes a
+        // condition of the plan, once for each object.
         for needed in admission::required_objects(next) {
             let key = Key::from(needed.path());
             let after = self.changed.get(&key);
@@ -148,11 +150,11 @@ impl WritePlan {
     /// Adds a condition. Of two conditions for the same prefix, the stricter one stays.
     pub(super) fn add_condition(&mut self, condition: Compare) {
         if let Compare::NoneNewer { prefix, than } = &condition {
-            for known in &mut self.compare {
-                if let Compare::NoneNewer { prefix: other, than: known } = known
-                    && other == prefix
+            for existing in &mut self.compare {
+                if let Compare::NoneNewer { prefix: existing_prefix, than: existing_than } = existing
+                    && existing_prefix == prefix
                 {
-                    *known = (*known).min(*than);
+                    *existing_than = (*existing_than).min(*than);
                     return;
                 }
             }

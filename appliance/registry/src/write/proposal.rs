@@ -39,7 +39,8 @@ pub(crate) enum Encoded {
 /// lose its finalizers.
 pub(crate) fn check_object_size(object: &AnyResource, bytes: usize) -> Result<(), ApiError> {
     let limit = if object.kind() == Kind::Trial { TRIAL_BYTES_MAX } else { OBJECT_BYTES_MAX };
-    if bytes <= limit + object.meta().deletion_timestamp.as_ref().map_or(0, |_| DELETION_BYTES) {
+    let mark_bytes = if object.meta().deletion_timestamp.is_some() { DELETION_BYTES } else { 0 };
+    if bytes <= limit + mark_bytes {
         return Ok(());
     }
     let advice = match object.kind() {
@@ -102,6 +103,7 @@ impl Proposal {
                 false => Command::Txn { author, compare, then, otherwise: Vec::new() },
                 true => Command::Bulk { author, compare, ops: then },
             };
+            // If the command is too large for this level, say why the cluster is below the level that would accept it.
             if bytes > COMMAND_BYTES_MAX
                 && Command::check_new(&command.encode()).is_err()
                 && let Some(why) =

@@ -71,8 +71,9 @@ pub(crate) fn add_following(registry: &Registry, changes: &mut Changes) -> Resul
     let endpoints = endpoints.map(|(key, endpoint)| (key.clone(), endpoint.clone())).collect();
     let source = StoreSource::new(registry)?.with_changes(endpoints);
 
-    let stored = registry.reader().keys(&sets());
-    let written = changes.keys().filter(|key| Key::from(key.path()).starts_with(&sets())).cloned();
+    // Refresh each set that is stored or written, as if the changes of the endpoints were in force.
+    let stored = registry.reader().keys(&set_prefix());
+    let written = changes.keys().filter(|key| Key::from(key.path()).starts_with(&set_prefix())).cloned();
     let keys: BTreeSet<ResourceKey> =
         stored.iter().filter_map(|key| ResourceKey::parse(key.as_str()?)).chain(written).collect();
     for key in keys {
@@ -94,7 +95,9 @@ fn changes(registry: &Registry) -> Result<Vec<Change>, ApiError> {
     let source = StoreSource::new(registry)?;
 
     let mut changes = Vec::new();
-    for key in registry.reader().keys(&sets()).iter().filter_map(|key| ResourceKey::parse(key.as_str()?)) {
+    for key in
+        registry.reader().keys(&set_prefix()).iter().filter_map(|key| ResourceKey::parse(key.as_str()?))
+    {
         // The revision is read before the set, so a change between both reads causes a conflict.
         let Some(record) = registry.reader().get(&Key::from(key.path()))? else { continue };
         let Some(mut set) = source.get(&key)? else { continue };
@@ -113,15 +116,15 @@ fn changes(registry: &Registry) -> Result<Vec<Change>, ApiError> {
 /// Whether the cluster has such sets, and a record on which they depend may have changed since the revision `checked`.
 fn has_new_input(reader: &Reader, checked: Revision) -> bool {
     let endpoints = Key::from(ResourceKey::prefix(Kind::HostEndpoint, None));
-    let inputs = [sets(), endpoints, MEMBERS.into(), ABSENT.into(), NETWORKS.into(), OPEN_TRIAL.into()];
+    let inputs = [set_prefix(), endpoints, MEMBERS.into(), ABSENT.into(), NETWORKS.into(), OPEN_TRIAL.into()];
     let is_input = |key: &Key| inputs.iter().any(|prefix| key.starts_with(prefix));
-    reader.has_any(&sets())
+    reader.has_any(&set_prefix())
         && reader
             .recent_events(checked)
             .is_none_or(|(_, events)| events.iter().any(|event| is_input(&event.key)))
 }
 
 /// The common prefix of the keys of these sets.
-fn sets() -> Key {
+fn set_prefix() -> Key {
     Key::from(ResourceKey::global(Kind::GlobalNetworkSet, SET_PREFIX).path())
 }

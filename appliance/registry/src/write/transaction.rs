@@ -159,13 +159,17 @@ impl PlanBuilder<'_> {
 
     fn delete(&mut self, key: &ResourceKey, options: &DeleteOptions) -> Result<Effect, ApiError> {
         let object = deletion::find(self.reader, key, options)?;
-        let left = remaining_dependents(self.reader, key, &self.plan.changed)?;
+        let dependents = remaining_dependents(self.reader, key, &self.plan.changed)?;
         self.plan.compare.push(unchanged(&object));
-        left.guard.into_iter().for_each(|condition| self.plan.add_condition(condition));
+        for condition in dependents.guard {
+            self.plan.add_condition(condition);
+        }
 
         match self.deletion_step(&object) {
             DeletionStep::Delete => {
-                self.plan.ops.extend(left.keys.into_iter().chain([object.key]).map(|key| Op::Delete { key }));
+                self.plan
+                    .ops
+                    .extend(dependents.keys.into_iter().chain([object.key]).map(|key| Op::Delete { key }));
                 return Ok(Effect::Deleted);
             }
             DeletionStep::Mark(value) => self.plan.ops.push(Op::Put { key: object.key, value }),

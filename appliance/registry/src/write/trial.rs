@@ -84,6 +84,7 @@ impl Write<'_> {
             return Err(Status::already_exists(Kind::Trial, name).into());
         }
 
+        // Plan the objects as if they were written, to check them. Only the conditions of that plan are committed.
         let (tried, effects) = self.plan_changes(changes, options)?;
 
         // New labels of an endpoint can select other settings for its Node. The hosts must try the settings that they will have after the
@@ -160,12 +161,15 @@ impl Write<'_> {
             self.registry.reader().list(&Key::from(ResourceKey::prefix(Kind::Trial, None)))?;
         trials.sort_by_key(|trial| std::cmp::Reverse(trial.create_revision));
 
-        let mut bytes = 0;
-        let kept = trials.iter().take(ENDED_KEPT - 1).take_while(|trial| {
+        // Keep the newest trials that fit, and leave room for the next one.
+        let (mut kept, mut bytes) = (0, 0);
+        for trial in trials.iter().take(ENDED_KEPT - 1) {
             bytes += trial.value.len();
-            bytes <= ENDED_BYTES_MAX
-        });
-        let kept = kept.count();
+            if bytes > ENDED_BYTES_MAX {
+                break;
+            }
+            kept += 1;
+        }
         Ok(trials.drain(kept..).rev().map(|trial| trial.key).collect())
     }
 
@@ -201,8 +205,9 @@ impl Write<'_> {
             Ok((plan, ()))
         };
 
+        let dry_run = false;
         let (Outcome::Committed { revision, .. } | Outcome::Unstored { revision, .. }) =
-            self.run(Some(&object), false, plan).await.map_err(Refused::into_first)?;
+            self.run(Some(&object), dry_run, plan).await.map_err(Refused::into_first)?;
         self.written_at(&next.key, revision)
     }
 
@@ -221,7 +226,7 @@ impl Write<'_> {
             }
         }
 
-        let why = match self.plan_changes(changes, options) {
+        let refusal = match self.plan_changes(changes, options) {
             Ok((plan, _)) => {
                 let Some(node) = plan.nodes_with_other_settings(reader)?.pop() else { return Ok(plan) };
                 let why = format!(
@@ -242,7 +247,7 @@ impl Write<'_> {
         }
 
         let why = Message::from("the objects cannot be written any more, because others have changed: ")
-            .then(why.status().text());
+            .then(refusal.status().text());
         Err(Status::conflict_because(Kind::Trial, &open.value.name, &why).into())
     }
 
