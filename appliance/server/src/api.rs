@@ -96,14 +96,16 @@ impl Api {
     /// The address of a client that is neither a member nor on the host of one.
     fn outside_address(&self, caller: &Caller) -> Option<IpAddr> {
         let is_member = caller.is_local || matches!(caller.role(), Some(Role::Node(_) | Role::Restricted(_)));
-        let address =
-            caller.address.parse::<IpAddr>().ok().filter(|address| !is_member && !address.is_loopback());
-        address.filter(|address| !self.cluster().always_open.borrow().sources.contains(address))
+        let address = caller.address.parse::<IpAddr>().ok()?;
+        let is_inside = is_member
+            || address.is_loopback()
+            || self.cluster().always_open.borrow().sources.contains(&address);
+        if is_inside { None } else { Some(address) }
     }
 
-    /// Whether the ClusterAccess lets a client use its connection.
+    /// Whether the ClusterAccess lets a client use its connection. If it cannot be read, a client from outside is not admitted.
     pub(crate) fn admits(&self, caller: &Caller) -> bool {
-        self.outside_address(caller).is_none_or(|address| self.registry.admits(address).unwrap_or_default())
+        self.outside_address(caller).is_none_or(|address| self.registry.admits(address).unwrap_or(false))
     }
 
     /// The registry from which objects of this kind are read. Live NodeReports are not in the store, so they have their own.
@@ -135,7 +137,7 @@ impl Api {
         let unreadable = || Status::internal(format!("{key} is not the key of an object"));
         let object = key.as_str().and_then(ResourceKey::parse).ok_or_else(unreadable)?;
         let body = renderer.object(Stored { kind: object.kind, value: &value, revision })?;
-        let unstored: Vec<Op> = dry_run.then(|| Op::Put { key, value: value.to_vec() }).into_iter().collect();
+        let unstored = if dry_run { vec![Op::Put { key, value: value.to_vec() }] } else { Vec::new() };
         let reader = self.registry.reader();
         if is_unchanged {
             warnings.extend(warnings::overridden_by_trial(reader, &object));

@@ -197,15 +197,18 @@ impl<'a> Call<'a> {
         if !self.tests.is_skipped {
             return Ok(self.caller.author(reason, self.now));
         }
+
+        // A write that skips the tests must say why, and the history shows that after the ordinary reason.
         let why = self.header(&SKIP_TESTS_HEADER).unwrap_or_default();
-        let both = format!("{reason}{}tests skipped: {why}", if reason.is_empty() { "" } else { "; " });
-        if why.is_empty() || both.len() > AUTHOR_FIELD_BYTES_MAX {
+        let full_reason =
+            format!("{reason}{}tests skipped: {why}", if reason.is_empty() { "" } else { "; " });
+        if why.is_empty() || full_reason.len() > AUTHOR_FIELD_BYTES_MAX {
             let message = format!(
                 "Appliance-Skip-Tests needs a reason; all reasons may have {AUTHOR_FIELD_BYTES_MAX} bytes"
             );
             return Err(Status::bad_request(message).into());
         }
-        Ok(self.caller.author(&both, self.now))
+        Ok(self.caller.author(&full_reason, self.now))
     }
 
     /// The author of a write to a resource, with the request id.

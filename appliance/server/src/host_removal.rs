@@ -42,7 +42,8 @@ pub(crate) enum Requester {
 impl HostRemoval<'_> {
     /// Returns the objects that [`HostRemoval::purge`] would delete.
     pub(crate) async fn preview(&self, host: &MemberRecord) -> Result<Vec<ResourceKey>, ApiError> {
-        self.write(host, &|| Ok(Transaction::default()), true).await
+        let dry_run = true;
+        self.write(host, &|| Ok(Transaction::default()), dry_run).await
     }
 
     /// Whether [`HostRemoval::purge`] may open a port of another host, because a `deny` there would no longer match this one.
@@ -70,19 +71,21 @@ impl HostRemoval<'_> {
     /// Removes the member and deletes its objects. Returns their keys.
     pub(crate) async fn purge(&self, host: &MemberRecord) -> Result<Vec<ResourceKey>, ApiError> {
         let store = &self.cluster.records;
+        let dry_run = false;
         let is_replica = store.reader().contains(&records::member_key(host.id))
             && !store.raft().status().is_in_group(host.id.0);
         if is_replica {
-            return self.write(host, &|| self.deletion_of_replica(host), false).await;
+            return self.write(host, &|| self.deletion_of_replica(host), dry_run).await;
         }
 
         // A change of the Raft group cannot be part of a transaction, so it comes first.
         if !store.reader().contains(&records::removed_key(host.id)) {
+            // Keep the member if the deletion of its objects would be refused.
             self.preview(host).await?;
             membership::remove(self.cluster, self.author, &host.id.to_string()).await?;
         }
 
-        self.write(host, &|| self.mark_of_tombstone(host), false).await.map_err(|error| {
+        self.write(host, &|| self.mark_of_tombstone(host), dry_run).await.map_err(|error| {
             let status = error.into_status();
             let message =
                 Message::from(format!("{} is removed, but its protection is still stored: ", host.name))
@@ -119,6 +122,7 @@ impl HostRemoval<'_> {
         then.push(replacement::withdrawal(&host.name));
         then.push(audit::entry(format!("removed {member}, with its protection and its own rules"))?);
 
+        // The leader may remove the host only while it has the record of a silent host.
         if self.requester == Requester::Leader {
             let key = silent_hosts::key(host.id);
             if !store.reader().contains(&key) {

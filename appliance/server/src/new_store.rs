@@ -84,8 +84,8 @@ pub struct OwnHost {
     pub now: Time,
 }
 
-/// A change, and the policy to which it applies.
-type Based = (Arc<PreparedPolicy>, ExpandedChange);
+/// A policy, and a change of it for some hosts. A plan has up to two steps: one for this host, and one for the other members.
+type Step = (Arc<PreparedPolicy>, ExpandedChange);
 
 impl NewStore {
     pub fn of(policy: PolicyCopy) -> NewStore {
@@ -122,6 +122,8 @@ impl NewStore {
         let next = Arc::new(cluster.with_changes(written.clone()));
 
         let name = self.policy.node.clone();
+
+        // This host changes from its last rules to the new store. The other members see only the objects that come with it.
         let mut steps = Vec::new();
         if own.enforces {
             steps.push(self.own_step(&own, next, &network, &mut warnings));
@@ -139,7 +141,7 @@ impl NewStore {
 
         let logins = own.check_logins(&name, &network, &steps, may_continue).map_err(unreadable)?;
 
-        // Without the last rules, the check has assumed an open host. Rows from that assumption would be wrong.
+        // Without the last rules, the check has assumed an open host. Rows from that assumption would be wrong, so drop this host's step.
         let is_complete = own.last.is_some() || !own.enforces;
         if !is_complete {
             steps.remove(0);
@@ -213,7 +215,7 @@ impl NewStore {
         mut next: Arc<PreparedPolicy>,
         network: &HostNetwork,
         warnings: &mut Vec<CommandWarning>,
-    ) -> Based {
+    ) -> Step {
         let none = LastRules::default();
         let LastRules { policy: last, protection, is_held: was_held } = own.last.as_ref().unwrap_or(&none);
         let earlier = last.prepare(own.now);
@@ -229,6 +231,7 @@ impl NewStore {
             warnings.push(CommandWarning::new(WarningReason::Kept, HELD));
         }
 
+        // A held host follows the store after `cluster resume`, which puts its protection back.
         if is_held && let Some(mut kept) = protection.clone() {
             if self.member.is_some() {
                 kept.labels.retain(|key, _| key == OUTGOING || key == FORWARD);
@@ -257,7 +260,7 @@ impl OwnHost {
         &mut self,
         name: &str,
         network: &HostNetwork,
-        steps: &[Based],
+        steps: &[Step],
         may_continue: MayContinue<'_>,
     ) -> io::Result<LoginCheck> {
         let mut logins = LoginCheck::safe();
@@ -279,11 +282,11 @@ impl OwnHost {
         &self,
         name: &str,
         network: HostNetwork,
-        steps: &[Based],
+        steps: &[Step],
         may_continue: MayContinue<'_>,
     ) -> io::Result<Plan> {
         let pair =
-            |(policy, change): &Based| (change.states(policy), change.hosts.clone().unwrap_or_default());
+            |(policy, change): &Step| (change.states(policy), change.hosts.clone().unwrap_or_default());
         let pairs = Vec::from_iter(steps.iter().map(pair));
 
         let mut answers = Answers::default();

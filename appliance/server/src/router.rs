@@ -80,7 +80,8 @@ impl Api {
 
     /// Explains a 403 to root at the socket of a restricted host, who does not expect a refusal there.
     fn with_advice(&self, caller: &Caller, error: ApiError) -> ApiError {
-        if !self.cluster().restricted || !caller.is_at_socket() || error.status().code != 403 {
+        let is_restricted_root = self.cluster().restricted && caller.is_at_socket();
+        if !is_restricted_root || error.status().code != 403 {
             return error;
         }
 
@@ -106,9 +107,8 @@ impl Api {
         }
 
         // A node that joins has no identity yet. Its request contains a token.
-        let has_token =
-            matches!(target, Ok(Target::Cluster(ClusterTarget::Join | ClusterTarget::JoinPreview)));
-        if call.caller.identity == Identity::Anonymous && !has_token {
+        let is_join = matches!(target, Ok(Target::Cluster(ClusterTarget::Join | ClusterTarget::JoinPreview)));
+        if call.caller.identity == Identity::Anonymous && !is_join {
             let is_status = matches!(target, Ok(Target::Cluster(ClusterTarget::Status)));
             let refusal = if is_status { admin::status::refuse_returning_host(self, call)? } else { None };
             return Err(refusal.unwrap_or_else(|| Status::unauthorized().into()));

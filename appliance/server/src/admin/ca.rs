@@ -79,7 +79,7 @@ fn step(
         Some(seal) => rotation::begin(cluster, record, seal, call.now)?,
         // This member has no CA keys. It can force only a step without a next CA, because it cannot tell whether that CA's key is lost.
         None if is_forced && record.next.is_none() => {
-            ca_rotation::advance(record, members, true).unwrap_or_else(|| record.clone())
+            ca_rotation::advance(record, members, is_forced).unwrap_or_else(|| record.clone())
         }
         None => return Err(IssuerError::Issue(IssueError::NoKey).into()),
     })
@@ -102,7 +102,8 @@ fn status(cluster: &ClusterHandle, record: &CaRecord) -> Result<CaStatus, ApiErr
         .collect();
     let mut message = message(record).to_owned();
     let absent = trust_notes::names(cluster.records.absent_local()?.into_iter().map(|host| host.value.name));
-    if let Some(names) = absent.filter(|_| !record.previous.is_empty()) {
+    let accepts_old_ca = !record.previous.is_empty();
+    if accepts_old_ca && let Some(names) = absent {
         message += &format!(
             ". After --finish, the hosts that have not returned since the recovery need a join token: {names}"
         );

@@ -160,8 +160,9 @@ async fn certificate(
     let cluster = api.cluster();
     // This must also work without a quorum, because an administrator may need a certificate to repair the cluster.
     let has_quorum = match cluster.records.catch_up().await {
-        Err(error) if !error.is_temporary() => return Err(error.into()),
-        result => result.is_ok(),
+        Ok(_) => true,
+        Err(error) if error.is_temporary() => false,
+        Err(error) => return Err(error.into()),
     };
     let (member_uri, anchor) = match has_quorum {
         true => (None, Anchor::Credential(record.id.clone())),
@@ -225,8 +226,8 @@ async fn token(api: &Api, call: &Call<'_>, record: CredentialRecord) -> Result<I
 /// Writes the record of a new credential. `kind` names it in the audit log, such as "bearer token".
 async fn store(api: &Api, call: &Call<'_>, record: &CredentialRecord, kind: &str) -> Result<(), ApiError> {
     let existing = api.cluster().records.list::<CredentialRecord>(records::CREDENTIALS).await?;
-    let then = delete_expired(&existing, call.now.min(api.cluster().housekeeping_clock.now()));
-    if existing.len() - then.len() >= CREDENTIALS_MAX {
+    let deletions = delete_expired(&existing, call.now.min(api.cluster().housekeeping_clock.now()));
+    if existing.len() - deletions.len() >= CREDENTIALS_MAX {
         let message =
             Message::from(format!("there are {CREDENTIALS_MAX} credentials already; revoke some with "))
                 .mention_in_quotes("credential revoke");
@@ -234,7 +235,7 @@ async fn store(api: &Api, call: &Call<'_>, record: &CredentialRecord, kind: &str
     }
     let CredentialRecord { id, user, role, .. } = record;
     let action = format!("created {kind} {id} for {user} as {role}");
-    create_record(api, call, records::credential_key(id), record, &action, then).await
+    create_record(api, call, records::credential_key(id), record, &action, deletions).await
 }
 
 /// Deletes credentials that expired more than a day ago. This happens only when one is created, because a clock that

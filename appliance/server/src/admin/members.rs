@@ -60,8 +60,8 @@ pub(crate) async fn replace(api: &Api, call: &Call<'_>, name: &str, body: &Bytes
     let old = cluster.records.members_local()?.into_iter().find(|member| member.name == name);
 
     // Succeed if the new host has joined already, because a script may repeat the command.
-    if let Some(member) =
-        old.as_ref().filter(|member| replacement::fingerprint(name, &member.key) == fingerprint)
+    if let Some(member) = &old
+        && replacement::fingerprint(name, &member.key) == fingerprint
     {
         return changed(&MemberRef::from(member), format!("That host has joined as {name} already."));
     }
@@ -87,7 +87,9 @@ pub(crate) async fn replace(api: &Api, call: &Call<'_>, name: &str, body: &Bytes
 pub(super) async fn check_is_silent(api: &Api, old: &MemberRecord) -> Result<(), ApiError> {
     let reports = host_reports::of_leader(api.cluster()).await?;
     let reports = reports.ok_or_else(|| unavailable("the leader does not answer; try again"))?;
-    if old.id != api.cluster().member && !reports.get(&old.id).is_some_and(|report| report.connected) {
+    let is_connected =
+        old.id == api.cluster().member || reports.get(&old.id).is_some_and(|report| report.connected);
+    if !is_connected {
         return Ok(());
     }
 

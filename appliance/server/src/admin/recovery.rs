@@ -90,8 +90,9 @@ fn check_quorum_lost(status: &RaftStatus, tick: Duration, own: u64, force: bool)
     let answering = |voters: &[u64]| {
         voters.iter().filter(|voter| **voter == own || is_alive(status, tick, **voter)).count()
     };
-    let suffices = |voters: &[u64]| voters.is_empty() || answering(voters) > voters.len() / 2;
-    if force || !(suffices(&status.voters) && suffices(&status.outgoing_voters)) {
+    let lacks_majority = |voters: &[u64]| !voters.is_empty() && answering(voters) <= voters.len() / 2;
+    // During a change of the Raft group, a quorum needs a majority of the new voters and a majority of the outgoing voters.
+    if force || lacks_majority(&status.voters) || lacks_majority(&status.outgoing_voters) {
         return Ok(());
     }
     Err(format!(

@@ -32,7 +32,9 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let mut removed = Removed::default();
     for (record, mut host) in select(cluster, &request)? {
         let is_own = record.id == cluster.member;
-        if (request.hosts.is_empty() || request.keeps_voters) && (host.is_voter || is_own) {
+        // A voter, or this member, is removed only if the request names it and does not ask to keep the voters.
+        let spares_voters = request.hosts.is_empty() || request.keeps_voters;
+        if spares_voters && (host.is_voter || is_own) {
             removed.kept.push(record.name);
             continue;
         }
@@ -90,6 +92,7 @@ fn select(cluster: &ClusterHandle, request: &Removal) -> Result<Vec<(MemberRecor
     }
     hosts.sort_by(|one, other| one.name.cmp(&other.name));
 
+    // If the request names hosts, keep only those.
     let mut named = Vec::new();
     for text in &request.hosts {
         // The id comes first, because a node name may look like an id.
@@ -109,7 +112,9 @@ fn select(cluster: &ClusterHandle, request: &Removal) -> Result<Vec<(MemberRecor
             // A host that has not returned after a recovery is silent too, but nobody has counted for how long.
             None => (!store.reader().contains(&records::member_key(record.id))).then_some(0),
         };
-        if silent_seconds < request.silent_for_seconds || !has_labels(cluster, &record.name, request)? {
+        // `None` is less than any number, so a host that is not silent passes only if the request asks for no silence.
+        let is_silent_long_enough = silent_seconds >= request.silent_for_seconds;
+        if !is_silent_long_enough || !has_labels(cluster, &record.name, request)? {
             continue;
         }
 
@@ -141,7 +146,8 @@ fn removed_earlier(
             continue;
         };
 
-        if request.hosts.iter().any(|host| *host == name || host.parse() == Ok(id))
+        let is_named = request.hosts.iter().any(|host| *host == name || host.parse() == Ok(id));
+        if is_named
             && members.iter().all(|member| member.name != name)
             && store.reader().contains(&Key::from(ResourceKey::global(Kind::Node, &name).path()))
         {

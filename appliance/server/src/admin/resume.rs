@@ -41,8 +41,11 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         return Ok(response::json(StatusCode::OK, &preview));
     }
 
+    // `only` has the hosts of the plan to which the user has agreed.
     let is_agreed = |name: &String| only.as_ref().is_none_or(|agreed| agreed.contains(name));
     let mut lines = Vec::new();
+
+    // End the reports of the hosts that follow the store already.
     for (member, LostRules { last_change, allowed, .. }) in
         losses.into_iter().filter(|(host, _)| is_agreed(&host.name))
     {
@@ -53,6 +56,7 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         );
     }
 
+    // Let the held hosts follow the store.
     let mut has_failed = false;
     for (member, lost) in held {
         if !is_agreed(&member.name) {

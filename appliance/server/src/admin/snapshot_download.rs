@@ -63,9 +63,10 @@ pub(crate) async fn get(api: &Api, call: &Call<'_>) -> Answer {
 async fn audit(api: &Api, call: &Call<'_>, local: bool) -> Result<(), ApiError> {
     let (records, author) = (api.cluster().records.clone(), call.author()?);
     let action = format!("downloaded a snapshot from {}", api.options.node_name);
-    match local {
-        true => drop(tokio::spawn(async move { records.audit(&author, &action).await })),
-        false => records.audit(&author, &action).await,
+    if local {
+        tokio::spawn(async move { records.audit(&author, &action).await });
+    } else {
+        records.audit(&author, &action).await;
     }
     Ok(())
 }

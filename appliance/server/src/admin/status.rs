@@ -80,8 +80,10 @@ fn for_node(
     status: ClusterStatus,
 ) -> Result<QuorumStatus, ApiError> {
     // If the accepted certificate names another cluster, this cluster has taken over that cluster's hosts.
-    let of_caller = caller.member.as_deref().and_then(member_cluster).map(|number| format!("{number:032x}"));
-    let recovered_from = of_caller.filter(|id| *id != cluster.cluster_id).or(cluster.recovered_from.clone());
+    let cluster_of_caller =
+        caller.member.as_deref().and_then(member_cluster).map(|number| format!("{number:032x}"));
+    let recovered_from =
+        cluster_of_caller.filter(|id| *id != cluster.cluster_id).or(cluster.recovered_from.clone());
 
     let is_caller_approved = ReturningHost::of_caller(cluster, caller)?.is_some();
     let is_replaced = !is_caller_approved && replaced_host::check_caller(cluster, caller, name)?;
@@ -154,8 +156,8 @@ fn add_titles_of_rules(api: &Api, status: &mut ClusterStatus) {
     let mut described = BTreeMap::new();
     for state in status.members.iter_mut().filter_map(|member| member.host_state.as_mut()) {
         for problem in state.drop_problems.iter_mut().take(DROP_PROBLEMS_MAX) {
-            let subject = (problem.connections.policy(), problem.by.is_policy_of_docker());
-            let known: &DropProblem = described.entry(subject).or_insert_with(|| {
+            let rule_and_cause = (problem.connections.policy(), problem.by.is_policy_of_docker());
+            let known: &DropProblem = described.entry(rule_and_cause).or_insert_with(|| {
                 let stored = words::stored_key(&problem.connections).and_then(|key| read(&key));
                 words::with_rule(problem, stored.as_ref())
             });

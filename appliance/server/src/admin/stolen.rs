@@ -32,12 +32,10 @@ pub(crate) async fn remove(api: &Api, call: &Call<'_>, member: &str, body: &Byte
             .map_err(Status::internal)??,
     };
 
-    let is = if dry_run { "will be" } else { "is" };
-    let mut message = Message::from(format!(
-        "{} {is} removed, and its certificates {} not valid any more.",
-        theft.host,
-        if dry_run { "will be" } else { "are" }
-    ));
+    // The message says what is removed, revoked and restricted, and then what the administrator must check.
+    let (is, are) = if dry_run { ("will be", "will be") } else { ("is", "are") };
+    let mut message =
+        Message::from(format!("{} {is} removed, and its certificates {are} not valid any more.", theft.host));
     let tokens = theft.tokens.iter().map(|token| format!("join token {}", token.value.id));
     let revoked = tokens.chain(theft.credentials.iter().map(|credential| describe(&credential.value)));
     message +=
@@ -88,8 +86,8 @@ async fn rotation(api: &Api, theft: &Theft) -> Result<Message, ApiError> {
 
     let mut credentials = api.cluster().records.list_local::<CredentialRecord>(records::CREDENTIALS)?;
     credentials.retain(|credential| {
-        credential.value.hash.is_empty()
-            && theft.credentials.iter().all(|revoked| revoked.key != credential.key)
+        let is_certificate = credential.value.hash.is_empty();
+        is_certificate && theft.credentials.iter().all(|revoked| revoked.key != credential.key)
     });
     let credentials = credentials.iter().map(|credential| describe(&credential.value));
     let cut_off =

@@ -88,6 +88,8 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     check_protection(&decode(body)?)?;
 
     let cluster = api.cluster();
+
+    // Refuse the options that not all members support yet.
     if (request.protect.is_some() || request.ephemeral_seconds.is_some())
         && let Some(why) =
             why_missing(cluster, FLEETS, "a token with --ephemeral or with options of protect").await?
@@ -156,7 +158,8 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let response =
         IssuedToken { info: info(record), token: token.to_string(), join, address: Some(address.clone()) };
 
-    let warning = reachable_host(&address).is_none().then(|| {
+    // Warn of everything that would keep a new host from connecting.
+    let unreachable = reachable_host(&address).is_none().then(|| {
         format!(
             "other hosts cannot connect to {address}, the only known address of this cluster: restart this node with \
              --advertise-address, then create a new token"
@@ -164,7 +167,7 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     });
     let missing_ports =
         cluster.alarms.messages_of(taken_ports::ALARM).into_iter().map(|alarm| alarm.to_string());
-    let warnings = Vec::from_iter(warning.into_iter().chain(closed_ports).chain(missing_ports));
+    let warnings = Vec::from_iter(unreachable.into_iter().chain(closed_ports).chain(missing_ports));
     Ok(warn(response::json(StatusCode::CREATED, &response), &warnings))
 }
 
@@ -200,11 +203,11 @@ fn check_protection(request: &Value) -> Result<(), ApiError> {
 
 fn check(request: &TokenRequest) -> Result<(), ApiError> {
     let invalid = |message: String| Err(Status::bad_request(message).into());
-    request
-        .labels
-        .iter()
-        .try_for_each(|(key, value)| check_label(key, value))
-        .or_else(|why| invalid(format!("labels: {why}")))?;
+    for (key, value) in &request.labels {
+        if let Err(why) = check_label(key, value) {
+            return invalid(format!("labels: {why}"));
+        }
+    }
     match request {
         TokenRequest { labels, .. } if labels.len() > LABELS_MAX => {
             invalid(format!("labels: there are more than {LABELS_MAX}"))

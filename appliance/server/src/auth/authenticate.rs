@@ -67,6 +67,9 @@ pub(crate) fn is_valid(cluster: &ClusterHandle, caller: &Caller, now: OffsetDate
 /// The identity that the records give a caller. If they cannot be read, it has none.
 fn check(cluster: &ClusterHandle, caller: &Caller, now: OffsetDateTime) -> Option<(Identity, Provenance)> {
     let now = || clock::for_expiry(cluster.records.reader(), now);
+
+    // A token, and a certificate that is anchored to a credential, depend on the record of that credential and on no member. For the
+    // other callers, find the generation that the check of an `admin.kubeconfig` needs.
     let generation = match &caller.proof {
         Proof::Token(token) => {
             let (record, provenance) = credential(cluster, &token.id)?;
@@ -90,10 +93,11 @@ fn check(cluster: &ClusterHandle, caller: &Caller, now: OffsetDateTime) -> Optio
             host_certificates::of_node(cluster, role, uri).ok()??
         }
         (role, Some(uri)) => (role, host_certificates::of_admin(cluster, uri, generation).ok()??),
-        (role, None) if caller.is_at_socket() => (
-            if cluster.restricted { Role::Viewer } else { role },
-            Provenance::of_member(cluster.member, &cluster.node_name),
-        ),
+        (role, None) if caller.is_at_socket() => {
+            // On a restricted host, a caller at the socket has only the role of a viewer.
+            let role = if cluster.restricted { Role::Viewer } else { role };
+            (role, Provenance::of_member(cluster.member, &cluster.node_name))
+        }
         // A certificate of an older version.
         (role, None) => (role, Provenance::default()),
     };
@@ -158,7 +162,7 @@ pub(crate) fn caller_of_connection(
     }
 }
 
-/// The name in a node's certificate is `system:node:<name>`, as in Kubernetes.
+/// Returns a function that finds the role of a group. The name in a node's certificate is `system:node:<name>`, as in Kubernetes.
 fn role_of(name: Option<&str>) -> impl Fn(&str) -> Option<Role> {
     let node = name.and_then(|name| name.strip_prefix("system:node:")).map(str::to_owned);
     move |group| {

@@ -30,6 +30,7 @@ pub(super) fn of_node(cluster: &ClusterHandle, role: Role, uri: Option<&str>) ->
             .then(|| (Role::Restricted(name.clone()), Provenance::of_member(host.id, name))));
     }
 
+    // Find the member that the certificate names. Without one, the certificate is not valid.
     let id = match uri {
         // After a restore, the records cannot tell whether the host was removed later.
         Some(uri) if !cluster.takes_hosts_of(uri)? => None,
@@ -89,7 +90,11 @@ fn current_id(records: &RecordStore, mut id: MemberId) -> Checked<(MemberId, Vec
 /// restricted.
 fn of_first_versions(cluster: &ClusterHandle, name: &str) -> Checked<(Role, Provenance)> {
     let is_valid = match cluster.records.get_local::<MemberId>(&records::name_key(name))? {
-        Some(owner) => !cluster.records.host_local(owner.value)?.is_some_and(|host| host.value.restricted),
+        Some(owner) => {
+            let is_restricted =
+                cluster.records.host_local(owner.value)?.is_some_and(|host| host.value.restricted);
+            !is_restricted
+        }
         None => cluster
             .records
             .list_local::<RemovedRecord>(records::REMOVED)?

@@ -59,11 +59,14 @@ pub(super) async fn run(
     }
 
     if let Some(baseline) = baseline {
-        if let Some(before) = baseline.stored().filter(|_| !is_dry_run) {
+        if let Some(before) = baseline.stored()
+            && !is_dry_run
+        {
             found.extend(Box::pin(of_sockets(api, plan, &before)).await);
         }
         found.extend(Box::pin(baseline.warnings(Change::of_plan(plan))).await);
     }
+    // A block with `by` is the ban of a program, which gets no such check.
     if let Request::Block(Block::Addresses { nets, by: None, .. }) = command.request {
         let clients = Vec::from_iter(nets.iter().take(DIAGNOSED_RULES_MAX).map(|net| net.addr()));
         found.extend(of_block(api, &clients)?);
@@ -140,7 +143,8 @@ fn of_objects(
         Request::Protect(_) => of_written(WarningReason::ClosesMore, |kind| kind == Kind::FelixConfiguration),
         Request::Rollback(_) => {
             let opened = warnings::unprotected::after_write(reader, kept, done.revision, &done.unstored);
-            [with_reason(WarningReason::OpensMore, opened), of_written(WarningReason::Other, |_| true)]
+            let all_kinds = |_| true;
+            [with_reason(WarningReason::OpensMore, opened), of_written(WarningReason::Other, all_kinds)]
                 .concat()
         }
         _ => Vec::new(),
@@ -176,11 +180,11 @@ async fn of_narrowed_ssh(
         }
         (&forwarded - &direct, direct)
     });
-    let (forwarded, direct) = hosts.await?;
+    let (only_forwarded, direct) = hosts.await?;
 
     // `sync` refuses a change with the reason `NarrowsSsh`. Scripts rely on `sync` to remove a forward, so a lost forward to SSH only gets
     // a warning.
-    let found = [(WarningReason::NarrowsSsh, direct), (WarningReason::ClosesMore, forwarded)];
+    let found = [(WarningReason::NarrowsSsh, direct), (WarningReason::ClosesMore, only_forwarded)];
     let warning = |(reason, hosts)| {
         let message = format!(
             "fewer clients can reach SSH on {} after this change",

@@ -42,19 +42,24 @@ pub(super) async fn gather<'a>(
         match need {
             Need::Hosts(protect) => facts.hosts = named_hosts(api, call, protect).await?,
             Need::Members(file) => facts.hosts = members(api, call, file).await?,
-            Need::OwnHost => facts.own_host = describe_own_host(api, false).await,
+            Need::OwnHost => {
+                let needs_listeners = false;
+                facts.own_host = describe_own_host(api, needs_listeners).await;
+            }
             Need::LocalRules => facts.with_local_rules = local_rules::hosts_with_rules(api).await?,
             Need::UsedPorts(rules) => {
                 facts.forwarding_hosts = forwarding_hosts(api, call, &rules).await?;
                 facts.cluster_ports = api.cluster().always_open.borrow().inbound.clone();
                 facts.used_addresses = used_addresses(api, call)?;
-                facts.own_host = describe_own_host(api, true).await;
+                let needs_listeners = true;
+                facts.own_host = describe_own_host(api, needs_listeners).await;
             }
             Need::Past(rollback) => facts.past = planner_source::read_past(&api.registry, rollback).await?,
             Need::Download(list) => refreshes.push(download(api, call, list, &mut facts, is_dry_run).await?),
             Need::FirstDownload(line, list) => {
                 let stored = Followed::read(api.registry.reader(), &list.name)?;
-                if !stored.is_some_and(|stored| list.follows(&stored.spec)) {
+                let is_followed_already = stored.is_some_and(|stored| list.follows(&stored.spec));
+                if !is_followed_already {
                     let refresh = download(api, call, list, &mut facts, is_dry_run).await;
                     refreshes.push(refresh.map_err(|error| error.into_status().on_line(line))?);
                 }
@@ -83,7 +88,8 @@ async fn named_hosts(api: &Api, call: &Call<'_>, protect: &Protect) -> Result<Ho
 async fn members(api: &Api, call: &Call<'_>, file: &RulesFile) -> Result<Hosts, ApiError> {
     let mut members = Hosts::new();
     let mut new = BTreeSet::new();
-    for member in exposure::members(api, &BTreeSet::new(), true)? {
+    let all_members = true;
+    for member in exposure::members(api, &BTreeSet::new(), all_members)? {
         let is_protected = api.registry.reader().contains(&Key::from(endpoint_key(&member.name).path()));
         if !is_protected && file.protects(&member.name) {
             new.insert(member.name.clone());
@@ -92,7 +98,8 @@ async fn members(api: &Api, call: &Call<'_>, file: &RulesFile) -> Result<Hosts, 
     }
 
     if !new.is_empty() {
-        members.extend(ssh_search::ask(api, call, new, true).await?);
+        let searches_ssh = true;
+        members.extend(ssh_search::ask(api, call, new, searches_ssh).await?);
     }
     Ok(members)
 }
@@ -127,7 +134,8 @@ async fn forwarding_hosts(api: &Api, call: &Call<'_>, rules: &[&NatRules]) -> Re
     if hosts.is_empty() || transaction::authorise(call).is_err() {
         return Ok(Hosts::new());
     }
-    ssh_search::ask(api, call, hosts, true).await
+    let searches_ssh = true;
+    ssh_search::ask(api, call, hosts, searches_ssh).await
 }
 
 fn used_addresses(api: &Api, call: &Call<'_>) -> Result<UsedAddresses, ApiError> {
@@ -153,6 +161,7 @@ async fn download<'a>(
     call.authorise(Verb::Update, &Scope { kind, namespace: None, name: None })?;
 
     let mut now = prepared::now(api.registry.reader());
+    // If the clock of this node is not set, use the time of the command if that is later.
     if call.now < EARLIEST {
         now = now.max(facts.now);
     }

@@ -64,6 +64,7 @@ pub(crate) async fn run(
         status.not_in_force = !wait_until_enforced(api).await;
         status.warn(enforcement_warning(api, status.not_in_force));
 
+        // Once a new block is in force, end the connections that the blocked addresses have open.
         if let Request::Block(Block::Addresses { nets, .. }) = command.request
             && !commands.is_empty()
             && !status.not_in_force
@@ -122,7 +123,7 @@ async fn wait_until_enforced(api: &Api) -> bool {
     // A node can add local rules to a policy that it has loaded itself, but not to the last ruleset of an earlier process.
     let has_policy =
         |report: &NodeReportStatus| report.state == EnforcementState::Enforcing || report.revision > 0;
-    let is_hopeless = |report: &NodeReportStatus| {
+    let cannot_enforce = |report: &NodeReportStatus| {
         let keeps_rules = is_too_old || report.lost_changes.is_some();
         report.state == EnforcementState::Disabled || (keeps_rules && !has_policy(report))
     };
@@ -135,7 +136,7 @@ async fn wait_until_enforced(api: &Api) -> bool {
             && reported.eq(wanted.values().flat_map(|local| &local.description))
     };
 
-    let decided = report.wait_for(|report| is_enforced(report) || is_hopeless(report));
+    let decided = report.wait_for(|report| is_enforced(report) || cannot_enforce(report));
     matches!(timeout(ENFORCEMENT_TIMEOUT, decided).await, Ok(Ok(report)) if is_enforced(&report))
 }
 

@@ -2,6 +2,8 @@
 //!
 //! `facts` gathers what the planner cannot read from the store, with the help of `ssh_search`. The registry plans and writes, and `checks`
 //! has the node's own warnings. `local_rules` runs the commands that concern only this host.
+//!
+//! A *refresh* is the download of an address list for a command. It begins before the write, and ends with the result of that write.
 
 mod checks;
 mod facts;
@@ -51,8 +53,9 @@ pub(crate) fn body_bytes_max(call: &Call<'_>) -> usize {
 
 pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
     let options = call.write_options("CreateOptions")?;
-    let Parsed { request, sent, trial, shows_objects, is_local, is_stale, warning } = parse(api, call, body)?;
-    if is_stale {
+    let Parsed { request, sent, trial, shows_objects, is_local, exports_own_copy, warning } =
+        parse(api, call, body)?;
+    if exports_own_copy {
         let status = off_runtime(|| planner_source::export_own_copy(&api.registry, &sent))?;
         return queries::created(wire::KIND, &status);
     }
@@ -98,6 +101,8 @@ async fn write(
     }
 
     let mut result = api.write(call, author).command(command, options).await;
+
+    // Each refresh records whether its list was stored, and passes the result on.
     let mut of_downloads = Vec::new();
     for refresh in refreshes {
         of_downloads.extend_from_slice(&refresh.warnings);
@@ -107,6 +112,7 @@ async fn write(
 
     let mut status = match &done.plan {
         Some(plan) => plan.status(shows_objects),
+        // An earlier request with the same id has made the change.
         None => CommandStatus { changed: Some(true), ..CommandStatus::default() },
     };
     status.revision = done.revision.0;
@@ -125,7 +131,8 @@ async fn write(
 }
 
 fn author(api: &Api, call: &Call<'_>, request: &Request) -> Result<Author, ApiError> {
-    // After a refusal, a request with an id looks for its earlier result with a write, which a restricted host must not send.
+    // A restricted host ignores the request id. If a request with an id is refused, the pipeline asks the store for an earlier result of
+    // that id. This query is a write, and a restricted host must not send writes.
     let mut author = if api.cluster().restricted { call.author()? } else { call.author_with_request_id()? };
 
     if let Request::Rollback(rollback) = request
@@ -141,12 +148,12 @@ fn author(api: &Api, call: &Call<'_>, request: &Request) -> Result<Author, ApiEr
 /// after the other, so retries would delay its local bans. The node has waited for an election already, and a client at the socket has no
 /// other node to ask.
 fn without_retry_of_ban(error: ApiError, call: &Call<'_>, request: &Request) -> ApiError {
-    let has_owner = matches!(
+    let is_ban_or_unban = matches!(
         request,
         Request::Block(Block::Addresses { by: Some(_), .. })
             | Request::Unblock(Unblock::Addresses { by: Some(_), .. })
     );
-    if !has_owner || !call.caller.is_at_socket() {
+    if !is_ban_or_unban || !call.caller.is_at_socket() {
         return error;
     }
     let mut status = error.status().clone();
@@ -166,8 +173,8 @@ struct Parsed {
     trial: Option<String>,
     shows_objects: bool,
     is_local: bool,
-    /// Whether an export may read this node's own copy of the store, which needs no quorum.
-    is_stale: bool,
+    /// Whether the command is an export from this node's own copy of the store, which needs no quorum.
+    exports_own_copy: bool,
     /// The warning about empty lists in the request.
     warning: Option<CommandWarning>,
 }
@@ -201,7 +208,7 @@ fn parse(api: &Api, call: &Call<'_>, body: Bytes) -> Result<Parsed, ApiError> {
         trial: spec.trial,
         shows_objects: spec.show_objects,
         is_local: spec.local,
-        is_stale: spec.stale,
+        exports_own_copy: spec.stale,
         warning,
     })
 }
@@ -213,7 +220,8 @@ async fn correct_blocks(api: &Api, status: &mut CommandStatus) {
         Ok(blocks) if blocks.is_empty() => {}
         Ok(blocks) => {
             let names = first_names(blocks.iter().map(|key| &key.name), NAMED_MAX);
-            status.report(ResultLine::new(ResultAction::TakeOut, names, true));
+            let is_change = true;
+            status.report(ResultLine::new(ResultAction::TakeOut, names, is_change));
         }
         Err(error) => {
             let message =
@@ -236,7 +244,9 @@ async fn new_trial(
 ) -> Result<Option<NewTrial>, ApiError> {
     let Some(duration) = duration else { return Ok(None) };
     let absent = if options.dry_run { BTreeSet::new() } else { hosts::absent(api.cluster()).await? };
-    Ok(Some(NewTrial { name: create::generate_name("t-", create::name_bytes(author, 0)?), duration, absent }))
+    let first_attempt = 0;
+    let name = create::generate_name("t-", create::name_bytes(author, first_attempt)?);
+    Ok(Some(NewTrial { name, duration, absent }))
 }
 
 fn authorise(call: &Call<'_>, Change { key, action }: &Change) -> Result<(), ApiError> {

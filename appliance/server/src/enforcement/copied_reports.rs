@@ -41,6 +41,8 @@ pub(super) async fn run(cluster: &ClusterHandle, copy: watch::Sender<Revisions>)
         cluster.records.raft().until_in_group().await;
         let applied = reader.applied_index();
         let revision = reader.revision().0;
+
+        // Skip the revisions that change only bans. If no other revision is left, or if this member needs no copy, wait for the next entry.
         let is_follower = followed_leader(cluster).is_some();
         while is_follower && covered < revision && has_only_bans(reader, Revision(covered + 1)) {
             covered += 1;
@@ -65,10 +67,12 @@ pub(super) async fn run(cluster: &ClusterHandle, copy: watch::Sender<Revisions>)
         let Some((leader, hosts)) = ask_leader(cluster).await else { continue };
 
         copy.send_replace(hosts.iter().filter_map(|(id, report)| Some((*id, enforced(report)?))).collect());
-        if hosts
+
+        // The copy is current if the leader's own report has the last change, or lacks it for a reason that waiting does not remove.
+        let is_current = hosts
             .get(&leader)
-            .is_some_and(|own| cause(own) != LagCause::Behind || enforced(own) >= last_change)
-        {
+            .is_some_and(|report| cause(report) != LagCause::Behind || enforced(report) >= last_change);
+        if is_current {
             tracing::debug!(revision, "copied the reports of the leader");
             covered = revision;
         }

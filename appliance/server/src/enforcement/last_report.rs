@@ -31,6 +31,8 @@ pub async fn wait_until_received(cluster: &ClusterHandle, report: watch::Receive
         let last_change = host_reports::find_recent(cluster.records.reader(), |_| true);
         let wanted = last_change.max(Some(report.borrow().revision));
 
+        // Poll while the leader's report of this host is older. Give up if the leader does not respond, or if this host has a problem that
+        // waiting does not remove.
         while cause(&own_status(cluster, &report)) == LagCause::Behind
             && let Ok(Some(hosts)) = host_reports::of_leader(cluster).await
             && hosts.get(&cluster.member).and_then(enforced) < wanted

@@ -48,8 +48,9 @@ pub(super) async fn raised_revisions(
     let lagging = search(registry, hosts, last, last).await?;
     raised.extend(lagging.iter().filter_map(|host| Some((host.lag.name.clone(), host.up_to_date?))));
 
-    // Any other change can make an earlier one look harmless; see `Search::run`.
-    for host in search(registry, lagging, last, 0).await? {
+    // Leave out the hosts that lack more than blocks. Such a change can make an earlier one look harmless; see `Search::run`.
+    let no_blocks = 0;
+    for host in search(registry, lagging, last, no_blocks).await? {
         raised.remove(&host.lag.name);
     }
     Ok(raised)
@@ -129,6 +130,8 @@ impl<'a> Search<'a> {
         // Changes are judged by the current objects. If a host has lost a label since, a rule for that label looks harmless.
         // So the changes after `last` count too.
         let end = self.last.max(self.cached.revision.0);
+
+        // Go through the revisions in order. A host is decided at the first revision that it lacks and that can affect it.
         let mut searched = 0;
         while let Some(oldest) = undecided.iter().map(|(revision, _)| *revision).min()
             && searched.max(oldest) < end
@@ -173,7 +176,9 @@ impl<'a> Search<'a> {
         };
         let versions = decode_versions(event, |record| stored::decode(&key, &record.value).ok())?;
 
-        if versions.iter().flatten().any(|object| object.policy().is_none() && object.block().is_none()) {
+        let is_judged_by_policies =
+            |object: &AnyResource| object.policy().is_none() && object.block().is_none();
+        if versions.iter().flatten().any(is_judged_by_policies) {
             self.rely_on_policies(event);
         }
 
@@ -184,7 +189,10 @@ impl<'a> Search<'a> {
                 }
                 _ => None,
             });
-            return open.map_or(Some(HostNames::new()), |trial| self.of_trial(trial));
+            return match open {
+                Some(trial) => self.of_trial(trial),
+                None => Some(HostNames::new()),
+            };
         }
 
         let [before, after] =
@@ -250,7 +258,9 @@ impl<'a> Search<'a> {
 
 /// The values before and after an event. `None` if one of them cannot be decoded.
 fn decode_versions<T>(event: &Event, decode: impl Fn(&Record) -> Option<T>) -> Option<[Option<T>; 2]> {
-    let version =
-        |record: &Option<Record>| record.as_ref().map_or(Some(None), |record| decode(record).map(Some));
+    let version = |record: &Option<Record>| match record {
+        Some(record) => decode(record).map(Some),
+        None => Some(None),
+    };
     Some([version(&event.before)?, version(&event.after)?])
 }

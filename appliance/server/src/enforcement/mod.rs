@@ -87,6 +87,7 @@ async fn decide(
 ) -> Result<Enforcement, ApiError> {
     let revision = query.revision.unwrap_or(registry.reader().revision().0);
 
+    // Search the changes that each host lacks. With `query.after`, only those after that revision count.
     let mut behind = hosts.clone();
     behind.retain(|host| host.up_to_date < Some(revision));
     for host in &mut behind {

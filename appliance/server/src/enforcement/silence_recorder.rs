@@ -88,7 +88,8 @@ impl Delays {
         let passes = |id| self.unreported.get(&id).map_or(1, |passes| passes.saturating_add(1));
         let mut unreported = BTreeMap::from_iter(ids.into_iter().map(|id| (id, passes(id))));
 
-        if self.unreported.keys().any(|id| !unreported.contains_key(id)) {
+        let has_first_report = self.unreported.keys().any(|id| !unreported.contains_key(id));
+        if has_first_report {
             unreported.values_mut().for_each(|passes| *passes = 1);
         }
         self.unreported = unreported;
@@ -98,7 +99,9 @@ impl Delays {
     fn limit_additions(&mut self, stored: &Records, wanted: &mut Records) {
         self.passes_until_quiet = self.passes_until_quiet.saturating_sub(1);
 
-        if self.passes_until_quiet > (ADDITIONS_BURST - 1) * PASSES_PER_ADDITION {
+        // A leaky bucket: each pass takes one out, and a pass that adds records puts `PASSES_PER_ADDITION` in.
+        let is_burst_used_up = self.passes_until_quiet > (ADDITIONS_BURST - 1) * PASSES_PER_ADDITION;
+        if is_burst_used_up {
             wanted.retain(|id, _| stored.contains_key(id));
         } else if wanted.keys().any(|id| !stored.contains_key(id)) {
             self.passes_until_quiet += PASSES_PER_ADDITION;
@@ -159,7 +162,9 @@ impl Recorder {
         revision: u64,
     ) -> Result<(), ApiError> {
         let standing = |member: &MemberRecord| {
-            Some(Standing::new(&member.name, None, Some(records.get(&member.id)?), 0))
+            // The search needs only the recorded revision, and not the length of the silence.
+            let (report, now_ms) = (None, 0);
+            Some(Standing::new(&member.name, report, Some(records.get(&member.id)?), now_ms))
         };
         let hosts = members.iter().filter_map(standing).collect();
         let raised = missed_changes::raised_revisions(&self.registry, hosts, revision).await?;

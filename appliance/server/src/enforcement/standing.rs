@@ -149,6 +149,7 @@ pub(super) fn of_known_problems(api: &Api) -> Result<Vec<Standing>, ApiError> {
     let mut reports = if is_leader { host_reports::received(cluster) } else { Hosts::new() };
     reports.insert(cluster.member, own_status(cluster, &api.options.report));
 
+    // Add the hosts that cannot save their rules.
     for (id, report) in reports.iter().filter(|(_, report)| is_unsaved(report)) {
         if let Some(member) = cluster.records.get_local::<MemberRecord>(&records::member_key(*id))? {
             // The client does not wait for a connected host, so that host counts as up to date.
@@ -157,6 +158,7 @@ pub(super) fn of_known_problems(api: &Api) -> Result<Vec<Standing>, ApiError> {
         }
     }
 
+    // Add the hosts that are too old. This cause replaces any other of the same host.
     for id in too_old(cluster) {
         if let Some(member) = cluster.records.get_local::<MemberRecord>(&records::member_key(id))? {
             let mut standing = Standing::new(&member.value.name, reports.get(&id), None, author::now_ms());

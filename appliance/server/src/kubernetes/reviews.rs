@@ -61,7 +61,8 @@ fn access(role: &Role, spec: &Value) -> Result<Value, ApiError> {
 /// Whether the role may use the verb on the resource in `attributes`. Wildcards and kinds that are not served need an administrator.
 fn resource_access(role: &Role, attributes: &Value) -> bool {
     let text = |field: &str| attributes[field].as_str().unwrap_or("");
-    if let Some(kind) = CoreKind::from_plural(CORE, text("resource")).filter(|_| text("group").is_empty()) {
+    let is_core_group = text("group").is_empty();
+    if is_core_group && let Some(kind) = CoreKind::from_plural(CORE, text("resource")) {
         let name = Some(text("name")).filter(|name| !name.is_empty());
         let verb = Verb::from_name(text("verb"));
         return verb.is_some_and(|verb| core_v1::allows(role, verb, kind, name));
@@ -88,6 +89,7 @@ fn path_access(role: &Role, path: &str) -> bool {
 
 /// Everything the role may do, as `kubectl auth can-i --list` prints it.
 fn rules(role: &Role) -> Value {
+    // Makes one rule for each API group of the kinds. Without `names`, the rule is for all objects.
     let rule = |verbs: &[Verb], kinds: &[Kind], names: &[&str]| {
         let verbs: Vec<&str> = verbs.iter().map(|verb| verb.name()).collect();
         let kinds_of = |group: &str| -> Vec<&str> {

@@ -30,7 +30,7 @@ struct Member {
     report: Option<HostStatus>,
     state: HostState,
     /// The last change of policy that each host should enforce by now.
-    policy: u64,
+    policy_revision: u64,
 }
 
 /// The name, the text of the `# HELP` line, and the value if it is known.
@@ -54,7 +54,7 @@ const GAUGES: [Gauge; 7] = [
         |member| {
             let report =
                 member.report.as_ref().filter(|report| report.state != EnforcementState::Disabled)?;
-            Some(number(member.policy.saturating_sub(report.revision)))
+            Some(number(member.policy_revision.saturating_sub(report.revision)))
         },
     ),
     ("member_unprotected", "1 if the host has no HostEndpoint, or is observed or disarmed", |member| {
@@ -84,11 +84,11 @@ impl MemberGauges {
         let Some(mut reports) = host_reports::of_leader(cluster).await? else {
             return Ok(gauges);
         };
-        let policy = host_reports::settled_policy(cluster.records.reader());
+        let policy_revision = host_reports::settled_policy(cluster.records.reader());
         for record in cluster.records.members_local()? {
             let mut report = reports.remove(&record.id);
             let state = report.as_mut().and_then(|report| report.host_state.take()).unwrap_or_default();
-            gauges.members.push(Member { record, report, state, policy });
+            gauges.members.push(Member { record, report, state, policy_revision });
         }
         Ok(gauges)
     }

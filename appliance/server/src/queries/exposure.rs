@@ -95,6 +95,7 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
     let (stored, mut replies) = tokio::join!(registry.policy(), ask(api, request));
     let stored = stored?;
 
+    // Begin the entry of each host with what the store knows about it.
     let mut expired = expired_protection::by_host(registry)?;
     let mut hosts = Vec::new();
     for member in &members {
@@ -110,7 +111,8 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
         });
     }
 
-    let detail = if hosts.len() != 1 || spec.all {
+    let is_overview = hosts.len() != 1 || spec.all;
+    let detail = if is_overview {
         if preview.is_empty() { Detail::WithoutRules } else { Detail::WithPaths }
     } else if spec.tiers {
         Detail::WithTiers
@@ -185,7 +187,9 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
         host.problems.extend(host.alarms.iter().map(Message::to_string));
     }
 
-    if let ([host], true) = (&mut status.hosts[..], spec.audit) {
+    if spec.audit
+        && let [host] = &mut status.hosts[..]
+    {
         audit::add(api, host, status.revision).await?;
     }
     let status = if spec.flags.view { status } else { released::exposure(status) };
@@ -291,6 +295,8 @@ impl Policy<'_> {
         // A host does not enforce the open trial if it has refused it, or has restarted since.
         let has_no_trial = state.as_ref().is_some_and(|state| state.trial.is_none());
         let policy = if has_no_trial && self.preview.is_empty() { self.stored } else { self.changed };
+
+        // Add what only the host knows: the ports of its node, and its local rules.
         let with_ports = cluster_ports.and_then(|ports| policy.with_cluster_ports(&host.name, &ports));
         let policy = with_ports.as_ref().unwrap_or(policy);
         let local = local_rules::decode(&local_rules);
@@ -322,6 +328,8 @@ impl Policy<'_> {
             trial: self.trial.map(|trial| trial.name.clone()),
             ..host.state()
         });
+
+        // Calculate the protection and its gaps again, with the endpoints of the preview.
         if let Some(mut coverage) = coverage {
             coverage.change_endpoints(&host.name, &self.preview, &interfaces);
             coverage.ignores_ipv6 = host.exposure.ignores_ipv6;

@@ -42,6 +42,8 @@ pub(crate) async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let ImpactRequest { objects, delete, ssh_only, trial, joined, flags } =
         queries::read_request(call, body)?;
     let wants_only_plan = flags.plan == WantedPlan::Only;
+
+    // A request is about a trial, about a host that has joined, or else about the objects that it contains.
     if let Some(name) = trial {
         if flags.observed {
             return Box::pin(stopped_working::of_trial(api, call, &name, flags.decisive)).await;
@@ -113,10 +115,11 @@ async fn all_parts(api: &Api, call: &Call<'_>, change: ExpandedChange, flags: Im
         let verdicts = queries::calculate(move |may_continue| {
             (RuleImpact::new(&before, &after, may_continue), ssh_access::risks(&before, &after, may_continue))
         });
-        Ok((tests, verdicts.await?))
+        let (rules, ssh_risks) = verdicts.await?;
+        Ok((tests, rules, ssh_risks))
     };
     let asked = AskedHosts { for_traffic: traffic::members(api)?, for_plan: concerned };
-    let (answers, (tests, (rules, mut needs_trial))) =
+    let (answers, (tests, rules, mut needs_trial)) =
         tokio::try_join!(asked.ask(api, call, &change, revision), calculation)?;
 
     needs_trial.extend(ssh_access::required_trial(api, call, &change.changes)?);
@@ -144,6 +147,8 @@ async fn all_parts(api: &Api, call: &Call<'_>, change: ExpandedChange, flags: Im
 impl PreparedChange {
     async fn new(api: &Api, change: ExpandedChange, plan: WantedPlan) -> Result<PreparedChange, ApiError> {
         let stored = api.registry.policy().await?;
+
+        // Refuse the deletion of an object that does not exist.
         for (key, object) in &change.changes {
             let exists = stored.records.contains_key(key)
                 || change.ended_bans.contains_key(key)
@@ -158,7 +163,8 @@ impl PreparedChange {
         let calculation = queries::calculate(move |may_continue| {
             let states = change.states_with(&stored.policy, Changes::new());
             let concerned = wants_plan.then(|| {
-                &AccessChange::concerned_hosts(&states.before, &states.after, may_continue) & &members
+                let hosts = AccessChange::concerned_hosts(&states.before, &states.after, may_continue);
+                hosts.intersection(&members).cloned().collect()
             });
             PreparedChange { change, states, revision: stored.revision.0, concerned }
         });

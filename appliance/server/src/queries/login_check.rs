@@ -30,7 +30,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(10);
 pub(super) async fn before_write(api: &Api, call: &Call<'_>, changes: Changes, flags: ImpactFlags) -> Answer {
     let expanded = api.registry.expand(changes)?;
     api.registry.check_preview(&expanded.changes).await?;
-    let change = flags.effects.then(|| Change::of_manifests(expanded.changes.clone()));
+    let for_effects = flags.effects.then(|| Change::of_manifests(expanded.changes.clone()));
 
     let for_trial = flags.trial.then(|| expanded.clone());
 
@@ -49,7 +49,7 @@ pub(super) async fn before_write(api: &Api, call: &Call<'_>, changes: Changes, f
         });
         status.needs_trial = Some(risks.await?.into_iter().chain(required).collect());
     }
-    if let Some(change) = change {
+    if let Some(change) = for_effects {
         let baseline =
             Baseline::read(&api.registry, Changes::new(), prepared::now(api.registry.reader())).await;
         status.warnings.extend(baseline.warnings(change).await);

@@ -98,8 +98,9 @@ pub(crate) fn read_object(call: &Call<'_>, kind: &str, body: &Bytes) -> Result<V
     if let Some(duplicate) = body.duplicates.first() {
         return Err(Status::bad_request(format!("strict decoding error: {duplicate}")).into());
     }
-    let has = |field: &str, expected: &str| body.value[field].as_str().is_none_or(|found| found == expected);
-    if !has("kind", kind) || !has("apiVersion", API_VERSION) {
+    let is_absent_or =
+        |field: &str, expected: &str| body.value[field].as_str().is_none_or(|found| found == expected);
+    if !is_absent_or("kind", kind) || !is_absent_or("apiVersion", API_VERSION) {
         return Err(
             Status::bad_request(format!("the kind must be {kind}, and the version {API_VERSION}")).into()
         );

@@ -34,6 +34,7 @@ const UNUSED_SECONDS: u32 = 30 * 24 * 60 * 60;
 #[derive(Clone, Copy)]
 struct Usage {
     packets: u64,
+    /// The seconds since the last match on any host.
     last: Option<u32>,
     /// The shortest time for which a host has watched it.
     watched: u32,
@@ -61,7 +62,7 @@ pub(crate) async fn rule_usage(api: &Api, call: &Call<'_>, body: &Bytes) -> Answ
     let (stored, reader) = (api.registry.policy().await?, api.registry.reader().clone());
     let (staged, limit) = (staged(&reader)?, spec.limit.unwrap_or(POLICIES_MAX).min(POLICIES_MAX));
 
-    // Which policies are unused is known only from all rules.
+    // Ask the hosts only for the rules on this page. A search for unused policies needs all rules, which `None` asks for.
     let ids = spec.unused_seconds.is_none().then(|| {
         let page = wanted(&stored, &staged, &spec).into_iter().skip(spec.offset).take(limit);
         page.flat_map(|policy| rules(policy).map(|(id, ..)| id)).collect()
@@ -73,8 +74,8 @@ pub(crate) async fn rule_usage(api: &Api, call: &Call<'_>, body: &Bytes) -> Answ
         let mut policies = wanted(&stored, &staged, &spec);
         if let Some(seconds) = spec.unused_seconds {
             policies.retain(|policy| {
-                policy.kind().enforced_kind().is_none()
-                    && rules(policy).any(|(id, ..)| answers.is_unused(id, seconds))
+                let is_staged = policy.kind().enforced_kind().is_some();
+                !is_staged && rules(policy).any(|(id, ..)| answers.is_unused(id, seconds))
             });
         }
 
@@ -151,6 +152,8 @@ fn wanted<'a>(
     let all = kinds.flat_map(|kind| stored.policy.of_kind(kind)).chain(staged);
     let mut all: Vec<(&AnyResource, &PolicySpec)> =
         all.filter_map(|object| Some((object, object.policy()?))).collect();
+
+    // Keep the policies that have the text in their name, tier, selector, command or comment, or as a port.
     all.retain(|(object, policy)| {
         let mut ports = object.rules().flat_map(|rule| &rule.destination.ports);
         let typed = [COMMAND, COMMENT].into_iter().filter_map(|key| object.meta().annotations.get(key));
@@ -162,6 +165,7 @@ fn wanted<'a>(
             || ports.any(|port| port.to_string() == spec.text)
     });
 
+    // Sort by the order of the tier and then by that of the policy. Names decide between equal orders.
     let place = |&(object, policy): &(&'a AnyResource, &'a PolicySpec)| {
         (
             tiers.get(policy.tier.as_str()).copied().unwrap_or(f64::MAX),
@@ -204,6 +208,7 @@ fn describe(policy: &AnyResource, context: &Context<'_>) -> Option<PolicyUsage> 
     let written = nat.and_then(|key| stored.policy.object(&key)).unwrap_or(policy);
     let revision =
         reader.get(&Key::from(written.key().path())).ok().flatten().map(|record| record.mod_revision);
+    // A policy has an end only if each of its rules has one.
     let ends: Option<Vec<_>> = policy.rules().map(|rule| rule.options().expires).collect();
 
     Some(PolicyUsage {

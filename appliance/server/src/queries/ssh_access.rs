@@ -124,7 +124,8 @@ fn hosts_by_ports(
 
         // The comparison is slow for thousands of new rules, and no rule closes a port that is open to everybody.
         let ssh = later.remove(&host).unwrap_or_default();
-        if ssh.is_restricted() || !ports.is_subset(&ssh.ports) {
+        let is_open_to_everybody = !ssh.is_restricted() && ports.is_subset(&ssh.ports);
+        if !is_open_to_everybody {
             hosts.entry(ports).or_default().insert(host);
         }
     }

@@ -131,7 +131,9 @@ pub(super) async fn for_response(
     after: Arc<PreparedPolicy>,
 ) -> Result<TrafficStatus, ApiError> {
     if authorise(api, call).is_err() {
-        status.traffic.keep_first(0, &|_| false);
+        // With a limit of 0, the priority of the flows does not matter.
+        let (limit, no_priority) = (0, |_: &Flow| false);
+        status.traffic.keep_first(limit, &no_priority);
     }
 
     let advised = queries::calculate(move |may_continue| {
@@ -175,6 +177,8 @@ async fn collect(
         }
 
         status.traffic.finish(limit, &|flow| names.is_between_hosts(flow));
+
+        // The flows of a host are also incomplete if the limit has removed some of those that it has sent.
         sent.retain(|host, count| {
             status.traffic.flows.iter().filter(|flow| flow.host == *host).count() < *count
         });
@@ -200,6 +204,7 @@ pub(crate) async fn suggestion(api: &Api, call: &Call<'_>, body: &Bytes) -> Answ
         spec.selector.parse().map_err(|error| Status::bad_field("spec.selector", format!("{error}")))?;
     let stored = api.registry.policy().await?;
 
+    // Find the hosts that the selector matches, and the directions for which they need rules.
     let mut hosts = BTreeSet::new();
     let mut with_incoming = BTreeSet::new();
     let mut outgoing = spec.outgoing;

@@ -275,7 +275,9 @@ fn resource(
 
     let kind = Kind::from_plural(group, plural).ok_or(RouteError::NotFound)?;
     let all_namespaces = kind.namespaced() && namespace.is_none();
-    if (!kind.namespaced() && namespace.is_some()) || (all_namespaces && name.is_some()) {
+    let has_needless_namespace = !kind.namespaced() && namespace.is_some();
+    let object_lacks_namespace = all_namespaces && name.is_some();
+    if has_needless_namespace || object_lacks_namespace {
         return Err(RouteError::NotFound);
     }
 
@@ -294,7 +296,8 @@ pub(crate) const STATUS_VERBS: [Verb; 3] = [Verb::Get, Verb::Patch, Verb::Update
 fn status(method: &Method, group: &str, plural: &str, name: &str) -> Result<Target, RouteError> {
     let kind = Kind::from_plural(group, plural).filter(|kind| kind.info().has_status_path);
     let kind = kind.ok_or(RouteError::NotFound)?;
-    let verb = verb(method, true, "").filter(|verb| STATUS_VERBS.contains(verb));
+    let (named, query) = (true, "");
+    let verb = verb(method, named, query).filter(|verb| STATUS_VERBS.contains(verb));
     let scope = Scope { kind, namespace: None, name: Some(segment(name)?) };
     Ok(Target::ObjectStatus(verb.ok_or(RouteError::MethodNotAllowed)?, scope))
 }

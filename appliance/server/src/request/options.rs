@@ -176,7 +176,7 @@ fn dry_run<T: AsRef<str>>(values: impl Iterator<Item = T>, options: &'static str
 }
 
 pub(crate) fn get_options(query: &str) -> Result<Freshness, ApiError> {
-    Ok(freshness(Query(query).version()?, false))
+    Ok(not_older_than(Query(query).version()?))
 }
 
 /// The options of a list or a delete collection.
@@ -208,7 +208,10 @@ pub(crate) fn list_options(kind: Kind, query: &str) -> Result<ListOptions, ApiEr
     Ok(ListOptions {
         bans,
         selection: query.selection(kind)?,
-        freshness: freshness(version, exact),
+        freshness: match version {
+            Some(revision @ 1..) if exact => Freshness::Exact(revision),
+            _ => not_older_than(version),
+        },
         limit: limit.filter(|limit| *limit > 0),
         next,
         until: until.transpose()?,
@@ -246,18 +249,18 @@ fn watch_start(query: Query<'_>, version: Option<u64>) -> Result<WatchStart, Api
     match (query.flag("sendInitialEvents"), matching.as_deref()) {
         (None, None) => Ok(match version {
             Some(revision) if revision > 0 => WatchStart::After(revision),
-            version => WatchStart::State { freshness: freshness(version, false), initial_events_end: false },
+            version => WatchStart::State { freshness: not_older_than(version), initial_events_end: false },
         }),
         (None, Some(_)) => {
             let detail = "resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided";
             Err(list_invalid("resourceVersionMatch", Rule::Forbidden, detail))
         }
         (Some(true), Some("NotOlderThan")) => {
-            Ok(WatchStart::State { freshness: freshness(version, false), initial_events_end: true })
+            Ok(WatchStart::State { freshness: not_older_than(version), initial_events_end: true })
         }
         (Some(false), Some("NotOlderThan")) => Ok(match version {
             Some(revision) if revision > 0 => WatchStart::After(revision),
-            version => WatchStart::Now { freshness: freshness(version, false) },
+            version => WatchStart::Now { freshness: not_older_than(version) },
         }),
         (Some(_), None | Some("Exact")) => {
             let detail = "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan";
@@ -267,11 +270,11 @@ fn watch_start(query: Query<'_>, version: Option<u64>) -> Result<WatchStart, Api
     }
 }
 
-fn freshness(version: Option<u64>, exact: bool) -> Freshness {
+/// The meaning of a `resourceVersion` that need not match exactly.
+fn not_older_than(version: Option<u64>) -> Freshness {
     match version {
         None => Freshness::Latest,
         Some(0) => Freshness::Any,
-        Some(revision) if exact => Freshness::Exact(revision),
         Some(revision) => Freshness::NotOlderThan(revision),
     }
 }

@@ -192,8 +192,8 @@ impl Renderer {
         Ok(line(event.name(), &self.object(stored)?))
     }
 
-    /// A watcher that gets this event has received everything up to `revision`, and, with `initial_events_end`, the
-    /// initial state is complete.
+    /// A BOOKMARK event, which tells a watcher that it has received everything up to `revision`. With `initial_events_end`, it also marks
+    /// the end of the initial state.
     pub(crate) fn bookmark(
         &self,
         kind: impl Described,
@@ -312,8 +312,8 @@ fn plain_list<'a>(
     stored: impl Iterator<Item = Stored<'a>>,
     bytes: usize,
 ) -> Result<Vec<u8>, Unreadable> {
-    let (many, _) = stored.size_hint();
-    let mut out = Vec::with_capacity(bytes + many * VERSION_FIELD_BYTES + 160);
+    let (count, _) = stored.size_hint();
+    let mut out = Vec::with_capacity(bytes + count * VERSION_FIELD_BYTES + 160);
     out.extend_from_slice(
         format!(
             r#"{{"kind":"{}","apiVersion":"{}","metadata":{},"items":["#,

@@ -92,6 +92,8 @@ async fn of_many_sets(
     };
 
     let after = Key::from(ResourceKey::global(scope.kind, after).path());
+
+    // The current keys decide where the page ends. Its records are then read as they were at the revision.
     let mut last = keys.into_iter().filter(|key| *key > after).nth(limit.saturating_sub(1));
     let end = last.clone();
     let is_wanted = move |key: &Key| *key > after && end.as_ref().is_none_or(|end| key <= end);
@@ -170,8 +172,10 @@ pub(crate) async fn select(
 pub(crate) fn prefix(scope: &Scope, selection: &Selection) -> Key {
     let required = selection.required_namespace().filter(|name| scope.kind.namespaced() && !name.is_empty());
     let namespace = scope.namespace.as_deref().or(required);
+    // For a kind with namespaces, a name identifies an object only together with its namespace.
+    let name_is_unique = scope.kind.namespaced() == namespace.is_some();
     match selection.required_name() {
-        Some(name) if scope.kind.namespaced() == namespace.is_some() => {
+        Some(name) if name_is_unique => {
             let (namespace, name) = (namespace.map(str::to_owned), name.to_owned());
             Key::from(ResourceKey { kind: scope.kind, namespace, name }.path())
         }

@@ -130,6 +130,7 @@ async fn page(registry: &Registry, options: &ListOptions) -> Result<(ListMetadat
     let needs_commands = options.commands || !options.search.is_empty();
     let needs_change = needs_commands || host.is_some();
 
+    // Go back from the newest revision. `spec` becomes `None` as soon as one filter leaves the revision out.
     let mut records: Vec<Record> = Vec::new();
     let mut next = None;
     for revision in
@@ -147,7 +148,7 @@ async fn page(registry: &Registry, options: &ListOptions) -> Result<(ListMetadat
         let change = if needs_change && spec.is_some() { history.change(revision)? } else { None };
         let mut spec =
             spec.filter(|spec| host.as_ref().is_none_or(|host| host.is_concerned(spec, change.as_ref())));
-        if let (Some(spec), Some(change), true) = (&mut spec, &change, needs_commands) {
+        if needs_commands && let (Some(spec), Some(change)) = (&mut spec, &change) {
             let listed: BTreeSet<&Key> = outline.changes.iter().map(|change| &change.key).collect();
             spec.commands = commands(change, |key| listed.contains(key));
         }
@@ -155,6 +156,7 @@ async fn page(registry: &Registry, options: &ListOptions) -> Result<(ListMetadat
         let spec = spec.filter(|spec| has_words(spec, &options.search));
         let record = spec.map(|spec| record(revision, spec)).transpose()?;
         if let Some(record) = record.filter(|record| options.selection.selects(record)) {
+            // If the page is full, this revision begins the next one.
             if records.len() == limit {
                 let after = revision.next().to_string();
                 next = Some(ContinueToken { revision: newest.0, after, version: Default::default() });

@@ -226,13 +226,11 @@ fn change(call: &Call<'_>, options: &WriteOptions, operation: Value) -> Result<C
     match kind {
         Kind::NodeReport => return Err(admission::node_reports_are_read_only(scope.name.as_deref())),
         Kind::Trial => return Err(Status::bad_request("a Trial cannot be part of a transaction").into()),
+        Kind::Revision => return Err(revisions::read_only()),
         _ => {}
     }
-    if kind == Kind::Revision {
-        return Err(revisions::read_only());
-    }
 
-    let (verb, mode) = match operation.get("operation").and_then(Value::as_str) {
+    let (verb, write_mode) = match operation.get("operation").and_then(Value::as_str) {
         Some("create") => (Verb::Create, Some(Mode::Create)),
         Some("replace") => (Verb::Update, Some(Mode::Replace)),
         Some("apply") => (Verb::Update, Some(Mode::Apply)),
@@ -242,7 +240,7 @@ fn change(call: &Call<'_>, options: &WriteOptions, operation: Value) -> Result<C
     call.authorise(verb, &scope)?;
 
     let (uid, version) = (text("/metadata/uid"), text("/metadata/resourceVersion"));
-    let (key, action) = match mode {
+    let (key, action) = match write_mode {
         None => {
             let resource_version = match version.as_str() {
                 "" => None,

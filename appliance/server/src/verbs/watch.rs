@@ -195,7 +195,7 @@ impl<V: View> WatchStream<V> {
                 self.registry.wait_until_fresh(freshness).await?;
                 let (revision, mut initial) = self.view.state(&self.registry).await?;
                 if initial_events_end {
-                    initial.extend(self.view.bookmark(revision, true));
+                    initial.extend(self.view.bookmark(revision, initial_events_end));
                 }
                 Ok(self.live_after(revision, initial))
             }
@@ -211,7 +211,7 @@ impl<V: View> WatchStream<V> {
         match self.registry.reader().watch(&self.view.prefix(), revision) {
             Ok(watcher) if initial.is_empty() => Phase::Live(watcher),
             Ok(watcher) => Phase::Initial(initial, watcher),
-            Err(Compacted { after, compacted }) => Phase::Last(error(&expired(after.0, compacted.0))),
+            Err(Compacted { after, compacted }) => Phase::Last(error_event(&expired(after.0, compacted.0))),
         }
     }
 
@@ -247,10 +247,10 @@ impl<V: View> WatchStream<V> {
         match arrived {
             Ok(()) => {
                 let resumed = self.resume(Revision(after)).await;
-                resumed.unwrap_or_else(|why| Phase::Last(error(why.status())))
+                resumed.unwrap_or_else(|why| Phase::Last(error_event(why.status())))
             }
             Err(_) if Instant::now() < until => Phase::Future { after, until },
-            Err(_) => Phase::Last(error(&expired_future(after, self.registry.reader().revision().0))),
+            Err(_) => Phase::Last(error_event(&expired_future(after, self.registry.reader().revision().0))),
         }
     }
 
@@ -263,7 +263,7 @@ impl<V: View> WatchStream<V> {
                     }
                     (bytes, Phase::Live(watcher))
                 }
-                Err(unreadable) => (error(&Status::internal(unreadable)), Phase::Closed),
+                Err(unreadable) => (error_event(&Status::internal(unreadable)), Phase::Closed),
             },
             Wake::BookmarkDue => {
                 self.bookmark_at = Instant::now() + BOOKMARK_INTERVAL;
@@ -274,7 +274,7 @@ impl<V: View> WatchStream<V> {
                 let now = OffsetDateTime::now_utc();
                 match authenticate::is_valid(&self.cluster, &self.caller, now) {
                     true => (Vec::new(), Phase::Live(watcher)),
-                    false => (error(&Status::unauthorized()), Phase::Closed),
+                    false => (error_event(&Status::unauthorized()), Phase::Closed),
                 }
             }
             Wake::End | Wake::Closed(WatchClosed::Shutdown { .. }) => {
@@ -282,12 +282,12 @@ impl<V: View> WatchStream<V> {
             }
             Wake::Closed(WatchClosed::TooSlow { delivered }) => {
                 let current = self.registry.reader().revision();
-                (error(&expired(delivered.0, current.0)), Phase::Closed)
+                (error_event(&expired(delivered.0, current.0)), Phase::Closed)
             }
             Wake::Closed(WatchClosed::Compacted { delivered, compacted }) => {
-                (error(&expired(delivered.0, compacted.0)), Phase::Closed)
+                (error_event(&expired(delivered.0, compacted.0)), Phase::Closed)
             }
-            Wake::Closed(WatchClosed::Fatal(fatal)) => (error(&Status::internal(fatal)), Phase::Closed),
+            Wake::Closed(WatchClosed::Fatal(fatal)) => (error_event(&Status::internal(fatal)), Phase::Closed),
         }
     }
 
@@ -308,7 +308,8 @@ impl<V: View> WatchStream<V> {
     }
 
     fn bookmark(&self, watcher: &Watcher) -> Vec<u8> {
-        if self.bookmarks { self.view.bookmark(watcher.progress(), false) } else { Vec::new() }
+        let initial_events_end = false;
+        if self.bookmarks { self.view.bookmark(watcher.progress(), initial_events_end) } else { Vec::new() }
     }
 }
 
@@ -366,7 +367,7 @@ fn needs_new_events(start: &WatchStart) -> bool {
     }
 }
 
-fn error(status: &Status) -> Vec<u8> {
+fn error_event(status: &Status) -> Vec<u8> {
     // A status has only strings and numbers, which JSON can always represent.
     line("ERROR", &serde_json::to_vec(status).unwrap_or_default())
 }

@@ -48,7 +48,9 @@ async fn of_other_cluster(api: &Api, mut request: Switch) -> Result<Option<NewSt
     let Some(planned) = preview else { return Ok(None) };
 
     let mut next = NewStore::of_join(planned).map_err(unavailable)?;
-    next.has_consent = request.discard || (request.keep_rules && !own.objects.is_empty() && !own.can_open);
+    // The host follows the cluster at once if the user gives up its rules, or if it brings them along without opening anything.
+    let keeps_rules_safely = request.keep_rules && !own.objects.is_empty() && !own.can_open;
+    next.has_consent = request.discard || keeps_rules_safely;
     if request.keep_rules {
         next.brought_along = own.objects;
     }
@@ -59,9 +61,8 @@ async fn of_other_cluster(api: &Api, mut request: Switch) -> Result<Option<NewSt
 /// it enforce the cluster's policy. Returns `None` if the request changes nothing.
 fn of_unfinished_join(api: &Api, request: &Switch) -> Result<Option<NewStore>, ApiError> {
     let cluster = api.cluster();
-    if !(request.discard || request.keep_rules)
-        || history_guard::has_followed(&cluster.data_dir, cluster.member)
-    {
+    let decides_about_rules = request.discard || request.keep_rules;
+    if !decides_about_rules || history_guard::has_followed(&cluster.data_dir, cluster.member) {
         return Ok(None);
     }
 

@@ -26,7 +26,7 @@ pub(super) async fn remove(api: &Api, named: &[String], purges: bool) -> Result<
     let stored = api.registry.policy().await?;
     let hosts = names(api, named)?;
 
-    let mut deleted = Vec::from_iter(with_reported_addresses(&stored, &hosts).map(|(key, _)| key));
+    let mut deleted = Vec::from_iter(endpoints_using_reports(&stored, &hosts).map(|(key, _)| key));
     if purges {
         for host in &hosts {
             deleted.extend(api.registry.objects_of_host(host)?);
@@ -41,7 +41,7 @@ pub(super) async fn remove_stolen(api: &Api, host: &str) -> Result<Step, ApiErro
     let stolen = BTreeSet::from([theft.host.name]);
 
     let mut changes =
-        Changes::from_iter(with_reported_addresses(&stored, &stolen).map(|(key, _)| (key, None)));
+        Changes::from_iter(endpoints_using_reports(&stored, &stolen).map(|(key, _)| (key, None)));
     if !theft.spares_admitted {
         for admitted in &theft.admitted {
             let member = find(api, &admitted.name)?.filter(|member| !member.restricted);
@@ -53,6 +53,8 @@ pub(super) async fn remove_stolen(api: &Api, host: &str) -> Result<Step, ApiErro
 
 pub(super) async fn replace(api: &Api, host: &str, fingerprint: &str) -> Result<Step, ApiError> {
     let fingerprint = fingerprint.to_lowercase();
+
+    // There is nothing to plan if that host has joined already, or if the command would be refused.
     let old = find(api, host)?
         .filter(|old| old.name == host && replacement::fingerprint(host, &old.key) != fingerprint);
 
@@ -61,7 +63,8 @@ pub(super) async fn replace(api: &Api, host: &str, fingerprint: &str) -> Result<
             if replacement::is_fingerprint(host, &fingerprint)
                 && check_is_silent(api, &old).await.is_ok() =>
         {
-            remove(api, &[old.name], false).await
+            let purges = false;
+            remove(api, &[old.name], purges).await
         }
         _ => Ok(Step::default()),
     }
@@ -106,7 +109,7 @@ pub(super) async fn unrestrict(api: &Api, host: &str) -> Result<Step, ApiError> 
     let hosts = BTreeSet::from([member.name]);
 
     let mut changes = Changes::new();
-    for (key, mut endpoint) in with_reported_addresses(&stored, &hosts) {
+    for (key, mut endpoint) in endpoints_using_reports(&stored, &hosts) {
         let named = endpoint.spec.interface_name.clone();
         let interfaces =
             network.interfaces.iter().filter(|(name, _)| named == ANY_INTERFACE || **name == named);
@@ -126,7 +129,7 @@ fn with_seen_addresses(stored: &CachedPolicy, member: &MemberRecord) -> Changes 
     let hosts = BTreeSet::from([member.name.clone()]);
 
     let mut changes = Changes::new();
-    for (key, mut endpoint) in with_reported_addresses(stored, &hosts) {
+    for (key, mut endpoint) in endpoints_using_reports(stored, &hosts) {
         let Some(AnyResource::HostEndpoint(completed)) = stored.policy.object(&key) else { continue };
         let is_seen = |text: &&String| text.parse().is_ok_and(|address| member.seen.contains(&address));
 
@@ -164,8 +167,8 @@ fn for_other_hosts(api: &Api, hosts: &BTreeSet<String>, changes: Changes) -> Res
     Ok(Step { shared, separate: Vec::new() })
 }
 
-/// The endpoints of these hosts that have no addresses of their own.
-fn with_reported_addresses<'a>(
+/// The endpoints of these hosts that have no addresses of their own, and so use those that their host reports.
+fn endpoints_using_reports<'a>(
     stored: &'a CachedPolicy,
     hosts: &'a BTreeSet<String>,
 ) -> impl Iterator<Item = (ResourceKey, HostEndpoint)> + 'a {

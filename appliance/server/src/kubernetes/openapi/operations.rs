@@ -105,10 +105,12 @@ fn method(verb: Verb) -> &'static str {
 fn operation(version: Version, kind: Kind, verb: Verb, path: &str) -> Value {
     let action = if matches!(verb, Verb::Create | Verb::Update) { method(verb) } else { verb.name() };
     let is_status = path.ends_with("/status");
-    let suffix = match path.contains("{namespace}") {
-        _ if is_status => "Status",
-        false if kind.namespaced() => "ForAllNamespaces",
-        _ => "",
+    let suffix = if is_status {
+        "Status"
+    } else if kind.namespaced() && !path.contains("{namespace}") {
+        "ForAllNamespaces"
+    } else {
+        ""
     };
     let mut operation = json!({
         "operationId": format!("{}{kind}{suffix}", verb.name()),

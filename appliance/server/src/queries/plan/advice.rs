@@ -50,15 +50,17 @@ pub(super) fn add(
     may_continue: &dyn Fn() -> bool,
 ) {
     let kubernetes = KubernetesAdvice::new(&states.before, &states.after, &scope.inventories, may_continue);
-    let has_nodes = |group: &HostGroup, advice: &KubernetesAdvice| {
+    let has_only_nodes = |group: &HostGroup, advice: &KubernetesAdvice| {
         group.hosts.iter().all(|host| advice.nodes.contains(host))
     };
+
+    // Collect the needs of all groups, without those that the advice for Kubernetes covers.
     let places = Places::new(&states.before);
 
     let mut all = Vec::new();
     for group in &plan.change.groups {
         let mut needs = needs(group, &scope, &places, is_join);
-        if let Some(advice) = kubernetes.as_ref().filter(|advice| has_nodes(group, advice)) {
+        if let Some(advice) = kubernetes.as_ref().filter(|advice| has_only_nodes(group, advice)) {
             needs.retain(|need| !need.is_of_kubernetes(advice, &scope));
         }
         all.extend(needs.into_iter().map(|need| (&group.hosts, need)));
@@ -77,6 +79,7 @@ pub(super) fn add(
         plan.advice.insert(host.clone(), advice.messages.clone());
     }
 
+    // Test the command for each need, and advise it only if it keeps the access.
     let adviser = Adviser::new(&states.after, may_continue);
     for (hosts, need) in all.into_iter().take(TESTS_MAX) {
         let hosts = if need.hosts.is_empty() { hosts } else { &need.hosts };
@@ -173,7 +176,8 @@ impl Need {
             return Some(Need::new(Way::Outgoing, &ports, "answering DHCP clients".to_owned()));
         }
 
-        let sends = service.port == 0 || service.is_vpn_server();
+        let has_no_ports = service.port == 0;
+        let sends = has_no_ports || service.is_vpn_server();
         sends.then(|| Need::new(Way::Outgoing, &target.ports, format!("sending {}", target.ports)))
     }
 
@@ -182,15 +186,16 @@ impl Need {
         let Target { way, ports, out_on, .. } = &row.target;
         let parts = &row.lost.0;
 
+        // Find the inner interfaces at which the row loses access. A part that names no interface is lost at all of them.
         let mut on = Vec::from_iter(inner.iter().map(ToString::to_string));
         on.retain(|name| parts.iter().any(|part| part.on.is_empty() || part.on.contains(name)));
-        let is_only_inner =
+        let is_lost_only_inside =
             parts.iter().all(|part| !part.on.is_empty() && part.on.iter().all(|name| on.contains(name)));
 
         let what = match (way, ports) {
-            _ if on.is_empty() || returns(&on, out_on) => return None,
+            _ if on.is_empty() || is_hairpin(&on, out_on) => return None,
             (Way::Forwarded, Ports::AllOthers { .. }) => "forwarding from".to_owned(),
-            _ if is_only_inner && service(&row.target).is_some() => format!("{ports} on"),
+            _ if is_lost_only_inside && service(&row.target).is_some() => format!("{ports} on"),
             _ => return None,
         };
 
@@ -315,7 +320,7 @@ impl Need {
         *way == self.way
             && shares_ports
             && interface::overlap(out_on, &self.out_on.interfaces)
-            && !returns(&self.on.interfaces, out_on)
+            && !is_hairpin(&self.on.interfaces, out_on)
             && row
                 .lost
                 .0
@@ -331,7 +336,7 @@ fn service(target: &Target) -> Option<Service> {
     (target.way == Way::Incoming).then(|| Service { protocol, port, process, ..Service::default() })
 }
 
-/// The protocol and the lowest port. `None` if `allow` has no word for these ports.
+/// The protocol and the lowest port, which is 0 for a protocol without ports. `None` if `allow` has no word for these ports.
 fn first_port(ports: &Ports) -> Option<(u8, u16)> {
     match *ports {
         Ports::Range { protocol, first, .. } => Some((protocol, first)),
@@ -342,7 +347,7 @@ fn first_port(ports: &Ports) -> Option<(u8, u16)> {
 }
 
 /// Whether a path arrives and leaves at the same interface. Such peers reach each other directly, so they need no rule.
-fn returns(on: &[String], out_on: &[String]) -> bool {
+fn is_hairpin(on: &[String], out_on: &[String]) -> bool {
     on.len() == 1 && on == out_on
 }
 

@@ -132,6 +132,7 @@ impl Stopped<'_> {
         let connection = self.connection();
         let index = rows.iter().position(|row| row.may_lose(&connection))?;
 
+        // A stray datagram to a port without a server is no client.
         let has_server = rows[index].target.program.is_some() || !rows[index].before.nat_targets().is_empty();
         if self.may_be_stray && connection.way == Way::Incoming && !has_server {
             return None;
@@ -142,6 +143,7 @@ impl Stopped<'_> {
             && let Some(ports) = self.ports()
             && let Ports::AllOthers { except } = &mut rows[index].target.ports
         {
+            // Take the port out of "all other ports", and insert a copy of that row for this port alone.
             except.push(ports.clone());
             except.sort();
 
@@ -173,7 +175,7 @@ impl Stopped<'_> {
         Connection { way, protocol, client, server, arriving: None, leaving: self.leaving() }
     }
 
-    /// The interface at which the routes send a forwarded flow out. A flow does not record it, but each such interface can have its own row.
+    /// The interface at which the routes send a forwarded flow out. A flow does not record it, but each such interface can have a row.
     fn leaving(&self) -> Option<&str> {
         if self.direction != Direction::Forwarded {
             return None;

@@ -78,9 +78,11 @@ pub(crate) fn of_pairs(
 
     // Only an administrator gets such a plan, and may see all traffic.
     if let Some((states, _)) = pairs.first() {
-        losers::add(&mut plan, &answers, &scope, &Names::new(&states.before), true);
+        let shows_traffic = true;
+        losers::add(&mut plan, &answers, &scope, &Names::new(&states.before), shows_traffic);
     }
-    add_unknown(&mut plan, &answers, false);
+    let is_join = false;
+    add_unknown(&mut plan, &answers, is_join);
     plan
 }
 
@@ -117,7 +119,7 @@ fn add_unknown(plan: &mut Plan, answers: &Answers, is_join: bool) {
     }
 }
 
-/// Whether `status` does not show the stored policy for a host in this state.
+/// Whether a host in this state may enforce other rules than the stored policy.
 fn enforces_other_rules(state: &HostState) -> bool {
     state.may_ignore_policy() || state.has_gap(GapKind::LostChanges)
 }

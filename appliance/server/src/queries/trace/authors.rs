@@ -68,6 +68,7 @@ impl<'a> Authors<'a> {
         };
         let rule = rules(record).into_iter().nth(index).unwrap_or_default();
 
+        // Go back through the versions of the policy, to the oldest one that still has the rule.
         let mut oldest = record.clone();
         for _ in (0..VERSIONS_MAX).take_while(|_| (self.may_continue)()) {
             if oldest.version == 1 {

@@ -93,9 +93,9 @@ fn check(spec: &TraceRequest) -> Result<Option<Duration>, ApiError> {
     }
     let given = json!(spec);
     let mut fields = given.as_object().into_iter().flatten();
-    if let Some((field, _)) =
-        fields.find(|(field, value)| !FIELDS.contains(&field.as_str()) && **value != false)
-    {
+    // A switch that is false counts as not given.
+    let unsupported = fields.find(|(field, value)| !FIELDS.contains(&field.as_str()) && **value != false);
+    if let Some((field, _)) = unsupported {
         return Err(Status::bad_field(&format!("spec.{field}"), "not possible in a live trace").into());
     }
     let Some(text) = &spec.duration else { return Ok(None) };
@@ -103,6 +103,7 @@ fn check(spec: &TraceRequest) -> Result<Option<Duration>, ApiError> {
     duration.map(Some).ok_or_else(|| Status::bad_field("spec.for", "write a duration from 1s to 10m").into())
 }
 
+/// The stored policy at a revision, or the current one for `None`.
 async fn policy(api: &Api, revision: Option<u64>) -> Result<Arc<CachedPolicy>, ApiError> {
     prepare(api, &TraceRequest { revision, ..TraceRequest::default() }, Vec::new()).await
 }
@@ -127,7 +128,9 @@ async fn add_changes(api: &Api, hosts: &mut [Host]) -> Result<(), ApiError> {
             origins.iter().map(|origin| authors.of(origin)).collect::<Result<Vec<_>, _>>()
         });
         let found = found.await??;
-        steps.into_iter().zip(found).for_each(|(step, change)| step.change = change);
+        for (step, change) in steps.into_iter().zip(found) {
+            step.change = change;
+        }
     }
     Ok(())
 }

@@ -95,6 +95,7 @@ pub(crate) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         );
     }
 
+    // Prepare the policy with the bans of the client. If the client is a DNS name, do that again once its addresses are known.
     let may_be_old = spec.is_current() && !catch_up(api).await;
     let mut prepared = prepare(api, &spec, clients(&question)).await?;
     let mut notes = names::resolve(api, &prepared.policy, &mut question).await?;
@@ -111,13 +112,14 @@ pub(crate) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         prepared = outlines::fill(api, prepared, &question).await?;
     }
 
+    // Find the hosts on the packet's way. For a trace of the current state, add their local rules and what they report.
     let ways = ways(&prepared, &question).await?;
     let hosts = BTreeSet::from_iter(ways.iter().flatten().map(|at| at.host.clone()));
     let mut local = LocalRules::default();
     let mut present = None;
     if spec.is_current() {
-        let reported =
-            host_states::of(api, &if may_be_old { BTreeSet::new() } else { hosts.clone() }).await?;
+        let asked_hosts = if may_be_old { BTreeSet::new() } else { hosts.clone() };
+        let reported = host_states::of(api, &asked_hosts).await?;
         local = LocalRules::find(api, &reported).await?;
         if spec.objects.is_empty() {
             present = Some(Box::pin(Present::gather(api, call, ways, reported, spec.flags.lagging)).await);
@@ -128,6 +130,7 @@ pub(crate) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         notes.extend(names::add_known(api, &prepared.policy, &mut question).await);
     }
 
+    // Evaluate the trace, and then add the notes on what the result may lack.
     let history = api.registry.history().clone();
     let mut status = queries::calculate(move |may_continue| {
         let status = answer(&history, &prepared, local, present.as_ref(), &question, may_continue);

@@ -60,8 +60,10 @@ pub(crate) async fn at(
         return Err(Status::bad_request(message).into());
     }
 
-    let is_wanted =
-        move |key: &Key| net_in_key(key).is_none_or(|net| client.is_some_and(|client| net.contains(&client)));
+    let is_wanted = move |key: &Key| match net_in_key(key) {
+        Some(banned) => client.is_some_and(|client| banned.contains(&client)),
+        None => true,
+    };
     let records = registry.history().rewind(current.list(), prefixes(), is_wanted, revision).await.map_err(
         |error| match error {
             ListError::TooOld { .. } | ListError::Removed { .. } => Status::expired(error.to_string()),

@@ -123,7 +123,8 @@ fn check_connection(call: &Call<'_>, here: &TrialInForce) -> Result<String, Mess
 
     let logins = call.possible_logins();
     // The connections of others must not stop an operator at the console.
-    if !logins.is_empty() && !call.session().is_some_and(|session| session.starts_with(AT_CONSOLE)) {
+    let claims_console = call.session().is_some_and(|session| session.starts_with(AT_CONSOLE));
+    if !logins.is_empty() && !claims_console {
         return check_possible_logins(&logins, here).map(|()| String::new()).map_err(Message::from);
     }
 
@@ -144,6 +145,7 @@ fn check_connection(call: &Call<'_>, here: &TrialInForce) -> Result<String, Mess
         Err(NoLogin::Disproved(why) | NoLogin::Unknown(why)) => return Err(why.into()),
     };
 
+    // The session is a new login if it is not among the connections that this host had when the trial began.
     match &here.connections {
         Some(before) if !before.contains(&session) => Ok(String::new()),
         Some(_) if at_console.is_some() => Err(format!(
@@ -165,7 +167,9 @@ fn check_possible_logins(logins: &[TcpConnection], here: &TrialInForce) -> Resul
     if new.is_empty() {
         return Err(TOO_OLD.to_owned());
     }
-    if old.is_empty() || new.iter().any(|new| old.iter().any(|old| old.remote.ip() == new.remote.ip())) {
+    let is_from_old_address =
+        |login: &TcpConnection| old.iter().any(|old| old.remote.ip() == login.remote.ip());
+    if old.is_empty() || new.iter().any(is_from_old_address) {
         return Ok(());
     }
     Err("this shell does not know its SSH connection, and the new ones come from other addresses than the old ones; confirm in a \

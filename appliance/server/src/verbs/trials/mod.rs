@@ -52,7 +52,7 @@ impl Api {
             .validate_write(None)
             .map_err(|errors| Status::invalid(Kind::Trial, &trial.metadata.name, &errors))?;
 
-        let (name, put) = (trial.metadata.name.clone(), trial.spec.put.len());
+        let (name, put_count) = (trial.metadata.name.clone(), trial.spec.put.len());
         let changes = changes(call, options, &trial.spec)?;
         check_kinds(&changes)?;
         let absent = if options.dry_run { BTreeSet::new() } else { hosts::absent(self.cluster()).await? };
@@ -65,7 +65,7 @@ impl Api {
             }
             Err(Refused::Whole(error)) => Err(error),
             Err(Refused::Changes(errors)) => {
-                Err(transaction::refused(changes.len(), errors, &|index| place(put, index)))
+                Err(transaction::refused(changes.len(), errors, &|index| place(put_count, index)))
             }
         }
     }
@@ -77,11 +77,10 @@ impl Api {
         let is_read = |key: &&String| *key == path || (path.ends_with('/') && key.starts_with(path));
         let changed: Vec<ResourceKey> =
             open.value.objects.keys().filter(is_read).filter_map(|key| ResourceKey::parse(key)).collect();
-        let Some(named) =
-            first_of(&changed).filter(|_| !self.registry.trial_clock().time_left(&open).is_zero())
-        else {
+        let Some(named) = first_of(&changed) else { return Ok(response) };
+        if self.registry.trial_clock().time_left(&open).is_zero() {
             return Ok(response);
-        };
+        }
         let name = &open.value.name;
         let warning = format!("this is the stored policy; trial {name} is open, and changes {named}");
         Ok(response::warn(response, &[Message::from(warning).about(&changed[0], "")]))
@@ -156,9 +155,9 @@ fn first_of(items: &[impl ToString]) -> Option<String> {
     (!items.is_empty()).then(|| first_names(items.iter().map(ToString::to_string), MESSAGE_ITEMS_MAX))
 }
 
-/// The path of a change in the trial, which has this number of objects in `spec.put`.
-fn place(put: usize, index: usize) -> String {
-    match index.checked_sub(put) {
+/// The path of the change with this index. The `put_count` objects of `spec.put` come first, and then those of `spec.delete`.
+fn place(put_count: usize, index: usize) -> String {
+    match index.checked_sub(put_count) {
         None => format!("spec.put[{index}]"),
         Some(index) => format!("spec.delete[{index}]"),
     }
