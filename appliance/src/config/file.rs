@@ -63,11 +63,11 @@ fn text_of(node: &Node, value_type: ValueType) -> Result<String, String> {
 /// The text of a single value, as its flag would have it.
 fn scalar(node: &Node, value_type: ValueType) -> Result<String, String> {
     match (&node.tree, value_type) {
+        // YAML reads the words `null` and `~` as no value. For a name, only `~` means that.
         (Tree::Plain(text), _) if !node.is_null() || (value_type == ValueType::Name && text != "~") => {
             // Typographic quotes around a path would become a part of it.
-            if let Some(advice) =
-                lookalike(&text.chars().take(1).chain(text.chars().last()).collect::<String>())
-            {
+            let first_and_last: String = text.chars().take(1).chain(text.chars().last()).collect();
+            if let Some(advice) = lookalike(&first_and_last) {
                 return Err(format!("is invalid: {advice}"));
             }
             let number = yaml::number(text).filter(|_| value_type == ValueType::Count);

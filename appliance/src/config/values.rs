@@ -64,7 +64,7 @@ pub(super) fn parse_log(text: &str) -> Result<Targets, String> {
     // tracing would read an unknown level as the name of a module, and disable all other modules.
     let has_level =
         |directive: &str| directive.contains('=') || directive.trim().parse::<LevelFilter>().is_ok();
-    let targets = text.split(',').all(has_level).then(|| text.parse().ok()).flatten();
+    let targets = if text.split(',').all(has_level) { text.parse().ok() } else { None };
     targets.ok_or_else(|| {
         "must be error, warn, info, debug or trace, or a list such as info,appliance_dataplane=debug"
             .to_owned()

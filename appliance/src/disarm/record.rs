@@ -24,7 +24,7 @@ const KERNEL_LOG: &str = "/dev/kmsg";
 /// Builds the record of who used a command, when, and why. `until` is the end of a disarm.
 pub(super) fn new(command: &str, until: Option<String>, reason: String) -> DisarmSpec {
     let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
-    let terminal = stdin().is_terminal().then(|| std::fs::read_link("/proc/self/fd/0").ok()).flatten();
+    let terminal = if stdin().is_terminal() { std::fs::read_link("/proc/self/fd/0").ok() } else { None };
     DisarmSpec {
         time: format_time(OffsetDateTime::now_utc()),
         command: command.to_owned(),

@@ -82,6 +82,7 @@ impl Copier {
         let metadata = saved.metadata()?;
         let path = self.folder.join(RULESET_FILE);
 
+        // If it is still the same file, append its new bytes to the copy.
         if let Some(mut copied) = self.copied.take()
             && copied.metadata()?.ino() == metadata.ino()
         {
@@ -94,6 +95,7 @@ impl Copier {
             return Ok(());
         }
 
+        // Otherwise replace the whole copy.
         let temporary = self.folder.join(NEW_FILE);
         let mut new = File::create(&temporary)?;
         io::copy(&mut saved, &mut new)?;

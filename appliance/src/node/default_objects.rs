@@ -93,6 +93,7 @@ pub(crate) async fn create_all(
     corrected.map_err(|error| format!("cannot correct the ClusterInformation: {error}"))
 }
 
+/// Creates the object unless it exists. Returns whether this call has created it.
 async fn create_missing(
     registry: &Registry,
     node_name: &str,
@@ -101,7 +102,8 @@ async fn create_missing(
     if registry.find(&object.key()).await?.is_some() {
         return Ok(false);
     }
-    match Write::by_node(registry, author::node(node_name, REASON)).create(object.clone(), false).await {
+    let dry_run = false;
+    match Write::by_node(registry, author::node(node_name, REASON)).create(object.clone(), dry_run).await {
         Ok(_) => Ok(true),
         // Another member has created it in the meantime.
         Err(error) if error.is_already_exists() => Ok(false),

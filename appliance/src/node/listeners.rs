@@ -148,5 +148,6 @@ async fn announce_presence() -> bool {
         return true;
     }
     let owner = UnixStream::connect(PRESENCE).await.and_then(|stream| stream.peer_cred());
-    !owner.is_ok_and(|owner| owner.uid() == geteuid().as_raw())
+    let is_other_node = owner.is_ok_and(|owner| owner.uid() == geteuid().as_raw());
+    !is_other_node
 }

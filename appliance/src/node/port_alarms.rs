@@ -104,7 +104,8 @@ pub(super) fn report_missing(cluster: &ClusterHandle, config: &Config, missing: 
 /// need it for the quorum.
 pub(super) async fn watch_shared(cluster: ClusterHandle, config: Config, mut bound: Vec<(Port, SocketAddr)>) {
     // `[::]` leaves no address to others.
-    bound.retain(|(_, own)| !(own.is_ipv6() && own.ip().is_unspecified()));
+    let covers_all_addresses = |own: &SocketAddr| own.is_ipv6() && own.ip().is_unspecified();
+    bound.retain(|(_, own)| !covers_all_addresses(own));
 
     while !bound.is_empty() {
         if let Ok(Ok(listening)) = tokio::task::spawn_blocking(tcp_addresses).await {

@@ -278,15 +278,17 @@ fn decide(stored: Option<NodeIdentity>, inputs: Inputs) -> Result<(StartMode, St
 
 /// Refuses flags that contradict the stored identity.
 fn check_flags(stored: &NodeIdentity, inputs: &Inputs) -> Result<(), StartModeError> {
-    let is_stored = |(name, source): &&(String, Source)| {
-        *name == stored.node_name
-            || (matches!(source, Source::File(_))
-                && released::misread_name(name).as_ref() == Some(&stored.node_name))
+    let Some((name, source)) = &inputs.node_name else { return Ok(()) };
+
+    // An earlier version may have read the name in the configuration file as another one, and stored that.
+    let was_misread = || {
+        matches!(source, Source::File(_)) && released::misread_name(name).as_ref() == Some(&stored.node_name)
     };
-    if let Some((name, _)) = inputs.node_name.as_ref().filter(|given| !is_stored(given)) {
-        return Err(StartModeError::OtherName { stored: stored.node_name.clone(), wanted: name.clone() });
+    if *name == stored.node_name || was_misread() {
+        return Ok(());
     }
-    Ok(())
+
+    Err(StartModeError::OtherName { stored: stored.node_name.clone(), wanted: name.clone() })
 }
 
 /// Chooses the mode of a node without a stored identity.
