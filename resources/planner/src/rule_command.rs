@@ -229,7 +229,8 @@ fn nat_flags(nat: &NatSpec) -> Flags<'_> {
         remove,
     } = nat;
 
-    // The options come after the flags that name the rule.
+    // The options come after the flags that name the rule. `--out-on` names a masquerading, which has no ports, but is an option of a
+    // port forward.
     let (naming_out_on, optional_out_on) = if ports.is_empty() { (out_on, &None) } else { (&None, out_on) };
 
     vec![

@@ -50,13 +50,14 @@ impl SiteSet {
     }
 
     fn explain(&self, hosts: &BTreeMap<String, Visibility>, plan: &mut ObjectPlan) {
-        let (target, mut now) = (&self.target, first_names(addresses(hosts).nets, NAMED_MAX));
-        if now.is_empty() {
-            now = "no address".to_owned();
+        let target = &self.target;
+        let mut present = first_names(addresses(hosts).nets, NAMED_MAX);
+        if present.is_empty() {
+            present = "no address".to_owned();
         }
         let message = format!(
             "{PREFIX}{target} stands for the whole site: each machine behind the same NAT router, also guests. The rule follows the \
-             address at which the cluster sees a protected host; now it has {now}"
+             address at which the cluster sees a protected host; now it has {present}"
         );
         plan.warn(WarningReason::OpensMore, message);
         if hosts.is_empty() {
@@ -84,9 +85,12 @@ impl SiteSet {
 /// Updates the addresses in the network set of a `site-of:`. Returns whether they have changed. Other objects stay as they are.
 pub fn refresh(source: &dyn Source, object: &mut AnyResource) -> Result<bool, PlanError> {
     // A set that is also a block is not updated, because no guard would check the newly blocked addresses.
-    let is_block = object.block().is_some();
+    if object.block().is_some() {
+        return Ok(false);
+    }
     let AnyResource::GlobalNetworkSet(set) = object else { return Ok(false) };
-    let (Some(hosts), false) = (set.metadata.annotations.get(SITES_OF), is_block) else { return Ok(false) };
+    let Some(hosts) = set.metadata.annotations.get(SITES_OF) else { return Ok(false) };
+
     let present = addresses(&selected(source, hosts)?);
     let is_changed = present != set.spec;
     set.spec = present;
@@ -122,6 +126,7 @@ pub(crate) fn warn_of_nat(
     Ok(())
 }
 
+/// Whether each of the `others` recognises the host by its own addresses. `seen` says how the cluster sees the host.
 fn is_known_to_all(
     source: &dyn Source,
     host: &str,

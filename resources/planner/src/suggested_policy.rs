@@ -114,6 +114,8 @@ impl RuleWriter<'_> {
     }
 }
 
+/// Whether the command has resolved as many lists and DNS names as the suggested rule has.
+///
 /// In a command, a host wins over a list with its name, and both win over a name in DNS.
 fn names_keep_their_meaning(suggested: &EntityRule, resolved: &Resolved) -> bool {
     let lists = suggested.selector.matches(&format!("{LIST} == ")).count();

@@ -18,6 +18,7 @@ pub(crate) fn plan(hosts: &BTreeSet<String>, source: &dyn Source) -> Result<Obje
         plan_host(host, source, &mut plan)?;
     }
 
+    // Look for protected endpoints that remain, including those of an open trial.
     let stored = source.list(Kind::HostEndpoint, "")?;
     let mut others_stay = false;
     for endpoint in stored.iter().chain(source.on_trial().values().flatten()).filter_map(as_endpoint) {
@@ -46,6 +47,7 @@ pub(crate) fn plan(hosts: &BTreeSet<String>, source: &dyn Source) -> Result<Obje
     Ok(plan)
 }
 
+/// Deletes the endpoint that `protect` has written for a host, and removes the protection from the host's FelixConfiguration.
 fn plan_host(host: &str, source: &dyn Source, plan: &mut ObjectPlan) -> Result<(), PlanError> {
     let key = protection::endpoint_key(host);
     let (stored, node) = (source.get(&key)?, source.get(&ResourceKey::global(Kind::Node, host))?);
@@ -59,7 +61,8 @@ fn plan_host(host: &str, source: &dyn Source, plan: &mut ObjectPlan) -> Result<(
             return Err(message.into());
         }
         plan.depend_on(key, stored.as_ref());
-        plan.report(ResultLine::new(ResultAction::Unprotect, host, false));
+        let is_changed = false;
+        plan.report(ResultLine::new(ResultAction::Unprotect, host, is_changed));
         return Ok(());
     };
 
@@ -71,7 +74,8 @@ fn plan_host(host: &str, source: &dyn Source, plan: &mut ObjectPlan) -> Result<(
             plan.delete(&stored);
         }
     }
-    plan.report(ResultLine::new(ResultAction::Unprotect, host, true));
+    let is_changed = true;
+    plan.report(ResultLine::new(ResultAction::Unprotect, host, is_changed));
 
     if !endpoint.spec.guest_bridges.is_empty() {
         let protect = command(["protect", host, "--guests", &endpoint.spec.guest_bridges.join(",")]);

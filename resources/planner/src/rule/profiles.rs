@@ -71,6 +71,7 @@ impl Profiles {
         let has_same_comment = addition.comment.is_some() && addition.comment == stored.and_then(comment);
 
         if names.is_empty() {
+            // The command names the port itself. That counts as a holder only beside other holders.
             let only_edits = (addition.edits || has_same_comment) && lasts(before.end(), addition.end);
             if before.is_empty() || only_edits {
                 return Ok(None);
@@ -86,8 +87,12 @@ impl Profiles {
             after.add(BY_PORT, Periods::of(stored).end());
         }
 
-        names_with(&self.replaced, id.ports).for_each(|name| after.remove(name));
-        names.into_iter().for_each(|name| after.add(name, addition.end));
+        for name in names_with(&self.replaced, id.ports) {
+            after.remove(name);
+        }
+        for name in names {
+            after.add(name, addition.end);
+        }
         Ok((after != before).then_some(after))
     }
 
@@ -104,7 +109,9 @@ impl Profiles {
         }
 
         let mut holders = self.holders(source, id, stored)?;
-        self.named.iter().for_each(|profile| holders.remove(&profile.name));
+        for profile in &self.named {
+            holders.remove(&profile.name);
+        }
         holders.0.retain(|_, end| end.is_none_or(|end| now < end));
         Ok(holders)
     }
@@ -177,6 +184,7 @@ impl Holders {
         }
     }
 
+    /// Adds a holder. One that exists already keeps the later of its two ends.
     fn add(&mut self, name: &str, end: Option<Time>) {
         let known = self.0.entry(name.to_owned()).or_insert(end);
         if !lasts(*known, end) {
@@ -199,6 +207,7 @@ pub fn is_of_profile(rule: &AnyResource, name: &str) -> bool {
     has_comment(rule, name) || Holders::recorded(rule).profile_names().any(|holder| key(holder) == key(name))
 }
 
+/// The names of the profiles that have exactly this port or range among their ports.
 fn names_with(profiles: &[Profile], ports: Ports) -> impl Iterator<Item = &str> {
     profiles.iter().filter(move |profile| profile.ports.contains(&ports)).map(|profile| profile.name.as_str())
 }

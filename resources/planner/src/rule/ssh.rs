@@ -79,8 +79,11 @@ pub(crate) fn check_earlier_rules(
         };
 
         let opens_to_all = id.action == Action::Allow && id.is_for_everybody();
-        let (mut not_restricted, mut opened, mut elsewhere) =
-            (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+
+        // Sort the hosts by the warning that this rule causes for them.
+        let mut not_restricted = BTreeSet::new();
+        let mut opened_to_all = BTreeSet::new();
+        let mut opened_at_other_interfaces = BTreeSet::new();
         for host in hosts.iter().filter(|host| may_concern(&id, host, fleet)) {
             let ports = host.ssh.ports.iter().copied();
             for port in
@@ -89,9 +92,9 @@ pub(crate) fn check_earlier_rules(
                 if is_meant_to_restrict(&id, port) && is_open_to_all(host, port) {
                     not_restricted.insert(&host.name);
                 } else if opens_to_all && !host.ssh.from.is_empty() {
-                    opened.insert(&host.name);
+                    opened_to_all.insert(&host.name);
                 } else if id.action == Action::Allow && !interface::covers(&host.ssh.on, &id.on) {
-                    elsewhere.insert(&host.name);
+                    opened_at_other_interfaces.insert(&host.name);
                 }
             }
         }
@@ -106,8 +109,8 @@ pub(crate) fn check_earlier_rules(
             plan.warn(WarningReason::AlwaysOpen, message);
         }
         for (hosts, how) in [
-            (opened, "to everybody in spite of --ssh-from"),
-            (elsewhere, "at other interfaces in spite of --ssh-on"),
+            (opened_to_all, "to everybody in spite of --ssh-from"),
+            (opened_at_other_interfaces, "at other interfaces in spite of --ssh-on"),
         ] {
             if !hosts.is_empty() {
                 let hosts = first_names(hosts, NAMED_MAX);
@@ -137,6 +140,7 @@ fn is_meant_to_restrict(id: &RuleId, port: u16) -> bool {
     id.ports.is_only_tcp_port(port) && (id.action == Action::Deny || !id.is_for_everybody())
 }
 
+/// Whether a failsafe port opens SSH to all clients at all interfaces. For an unprotected host, its SSH settings decide.
 fn is_open_to_all(host: &Host, port: u16) -> bool {
     if host.is_open {
         return !host.ssh.is_restricted();

@@ -3,6 +3,9 @@
 //!
 //! These rules are not refused, because version 0.6.0 has accepted them, and most depend on the present content of lists and labels. The
 //! check avoids false warnings: a peer whose addresses are unknown counts as a possible match.
+//!
+//! An *end* of a rule is one of its sides: `own` has the hosts that enforce it, `other` their peers, and `forwarded_to` the servers of a
+//! rule with `--forward`.
 
 use std::collections::BTreeSet;
 
@@ -110,6 +113,7 @@ fn denies_nothing(ids: &[RuleId], ends: &Ends, flags: &[String]) -> Message {
         if first.direction == PolicyType::Egress { ("servers", "--to") } else { ("clients", "--from") };
     let words = |id: &RuleId| {
         let mut words = id.arguments();
+        // The word after the verb has the ports.
         words[1] = Vec::from_iter(ids.iter().map(|id| id.ports.to_string())).join(",");
         words
     };
@@ -141,7 +145,9 @@ impl<'a> Candidates<'a> {
         let selectors = Vec::from_iter(all.into_iter().flat_map(selectors));
         let mut others = list::sets_after(fleet.source, plan, &|labels| matches(&selectors, labels))?;
 
-        if ends.other.selectors.len() > ends.other.hosts.len() {
+        // Each named host has one selector. A further one can also match workloads and namespaced sets.
+        let selects_more_than_hosts = ends.other.selectors.len() > ends.other.hosts.len();
+        if selects_more_than_hosts {
             for kind in [Kind::WorkloadEndpoint, Kind::NetworkSet] {
                 let objects = fleet.source.list(kind, "")?;
                 others.extend(objects.iter().map(|object| (object.meta().labels.clone(), Vec::new())));
@@ -204,7 +210,8 @@ impl<'a> Candidates<'a> {
         for selector in selectors(end) {
             let mut hosts = self.fleet.hosts.iter().filter(|host| selector.matches(host.labels())).peekable();
             let mut others = self.others.iter().filter(|(labels, _)| selector.matches(labels)).peekable();
-            if hosts.peek().is_none() && others.peek().is_none() && !excepted.contains(&selector) {
+            let matches_nothing_yet = hosts.peek().is_none() && others.peek().is_none();
+            if matches_nothing_yet && !excepted.contains(&selector) {
                 return Ok(Family::ALL.into());
             }
 
@@ -223,7 +230,8 @@ impl<'a> Candidates<'a> {
             }
         }
 
-        if end.nets.is_empty() && end.selectors.is_empty() && end.lists.is_empty() {
+        let is_anywhere = end.nets.is_empty() && end.selectors.is_empty() && end.lists.is_empty();
+        if is_anywhere {
             nets = vec![IpNet::V4(Ipv4Net::default()), IpNet::V6(Ipv6Net::default())];
         }
         let remaining = excepted_nets.remove_from(nets);

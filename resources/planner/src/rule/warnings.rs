@@ -2,6 +2,9 @@
 //! protected, or because a block wins over the rule.
 //!
 //! These checks do not compare the rule with other policies. The node does that afterwards, with the evaluator.
+//!
+//! An *open* host is one that is not protected. The *ends* of a rule are its sides: `own` has the hosts that enforce it, `other` their
+//! peers, and `forwarded_to` the servers of a rule with `--forward`.
 
 use std::collections::BTreeSet;
 
@@ -176,9 +179,10 @@ impl<'a> Check<'a> {
         let added = BTreeSet::from_iter(self.ids.iter().map(without_exception));
 
         for stored in in_force(self.fleet.source, Kind::GlobalNetworkPolicy, "")? {
-            let Some(other) = RuleId::of_policy(&stored).filter(|_| !plan.decides(&stored.key())) else {
+            let Some(other) = RuleId::of_policy(&stored) else { continue };
+            if plan.decides(&stored.key()) {
                 continue;
-            };
+            }
             if added.contains(&without_exception(&other)) && self.first.except != other.except {
                 let message = format!(
                     "the rule `{}` stays, and does not have this exception; to remove it: ",
@@ -209,6 +213,7 @@ impl<'a> Check<'a> {
         ]
         .concat();
 
+        // A label names the open hosts that have it. A label that nothing has gets a message of its own.
         let of_servers = self.first.forward.iter().flat_map(|forward| &forward.to.labels);
         let excepted = self.first.except.iter().flat_map(|except| &except.labels);
         for labels in
@@ -239,6 +244,7 @@ impl<'a> Check<'a> {
             }
         }
 
+        // Among all hosts, an open one matters for a `deny`. For an `allow`, it matters only if no host is protected.
         if self.first.own.all || self.ends.own.selectors.is_empty() {
             let closes = self.first.action == Action::Deny;
             if closes || self.hosts.iter().all(|host| host.is_open) {
@@ -288,6 +294,7 @@ impl<'a> Check<'a> {
         }
     }
 
+    /// Warns of the hosts of the rule that have local rules, which come before it.
     pub(super) fn local_rules(&self, with_local_rules: &BTreeSet<String>, plan: &mut ObjectPlan) {
         let names = self.hosts.iter().map(|host| &host.name).filter(|name| with_local_rules.contains(*name));
         let names = first_names(names, NAMED_MAX);
@@ -321,6 +328,8 @@ impl<'a> Check<'a> {
         let protected: BTreeSet<&String> =
             enforcing().filter(|host| host.is_of_protect()).map(|host| &host.name).collect();
         let selected: BTreeSet<&String> = enforcing().map(|host| &host.endpoint.metadata.name).collect();
+
+        // `fleet.hosts` has an entry for each endpoint, so this finds the endpoints of those hosts that the rule does not select.
         let others = self.fleet.hosts.iter().filter(|host| protected.contains(&host.name));
         let others = others.map(|host| &host.endpoint.metadata.name).filter(|name| !selected.contains(name));
         let others = first_names(others.map(|name| format!("HostEndpoint({name})")), NAMED_MAX);

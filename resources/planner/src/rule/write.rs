@@ -106,7 +106,8 @@ pub(super) fn add(
     let has_comment = stored.as_ref().is_some_and(|stored| stored.meta().annotations.contains_key(COMMENT));
     let comment = if has_comment { wanted.comment } else { wanted.comment.or(wanted.default_comment) };
     let mut policy = policy(id, ends, &periods, comment, stored.as_ref())?;
-    if plan.object(&key).is_some_and(|first| first.policy() != policy.policy()) {
+    let is_planned_differently = plan.object(&key).is_some_and(|first| first.policy() != policy.policy());
+    if is_planned_differently {
         plan.warn_of_second_version(&id.command());
         return Ok(());
     }
@@ -153,6 +154,7 @@ fn earlier_periods(
     } else if let Some(stored) = stored
         && stored.policy() != Some(&id.spec(ends, &periods)?)
     {
+        // The stored policy differs from the one that its command would write.
         let command = id.command();
         let cause = if RuleId::of_unedited(stored).is_none() {
             "was edited"
@@ -221,17 +223,20 @@ pub(super) fn remove(
 ) -> Result<(), PlanError> {
     let Some(stored) = source.get(&id.key())? else {
         plan.depend_on(id.key(), None);
-        plan.report(ResultLine::new(ResultAction::Remove, id.command(), false));
+        let is_changed = false;
+        plan.report(ResultLine::new(ResultAction::Remove, id.command(), is_changed));
         return Ok(());
     };
 
     let holders = profiles.after_removal(source, id, &stored, now)?;
     if holders.is_empty() {
         plan.delete(&stored);
-        plan.report(ResultLine::new(ResultAction::Remove, id.command(), true));
+        let is_changed = true;
+        plan.report(ResultLine::new(ResultAction::Remove, id.command(), is_changed));
         return Ok(());
     }
 
+    // The rule stays for its other holders. Unless it was edited, it ends with the last of them.
     let mut kept = stored.clone();
     if let Some(end) = holders.end()
         && RuleId::of_unedited(&stored).is_some()

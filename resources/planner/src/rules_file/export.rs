@@ -32,10 +32,10 @@ pub(crate) fn plan(source: &dyn Source) -> Result<ObjectPlan, PlanError> {
         ("Rules", &lines.rules),
         ("Blocks", &lines.blocks),
     ];
-    for (title, lines) in groups {
-        if !lines.is_empty() {
+    for (title, group) in groups {
+        if !group.is_empty() {
             plan.exported.extend([String::new(), format!("# {title}")]);
-            plan.exported.extend(lines.iter().cloned());
+            plan.exported.extend(group.iter().cloned());
         }
     }
 
@@ -51,12 +51,12 @@ pub(crate) fn plan(source: &dyn Source) -> Result<ObjectPlan, PlanError> {
 
 /// The comments at the end of the file, which name what it does not cover. `has_line` says whether a line has the URLs of a list.
 fn notes(state: &State<'_>, has_line: &dyn Fn(&str) -> bool) -> Vec<String> {
-    let names = state.rules.values().flat_map(|rule| {
+    let hosts_and_lists = state.rules.values().flat_map(|rule| {
         let domains: BTreeSet<&String> = rule.policy.domains().collect();
         rule.id.names().filter(move |name| !domains.contains(name))
     });
     let is_known = |name: &str| state.nodes.contains(name) || state.lists.contains_key(list_name(name));
-    let unknown: BTreeSet<&String> = names.filter(|name| !is_known(name)).collect();
+    let unknown: BTreeSet<&String> = hosts_and_lists.filter(|name| !is_known(name)).collect();
 
     let unprotected = state.nodes.iter().filter(|node| !state.hosts.contains_key(*node));
     let lists = state.lists.keys().filter(|list| !has_line(list));

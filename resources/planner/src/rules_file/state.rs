@@ -2,6 +2,9 @@
 //!
 //! A file has only what is permanent and was written by a command. Timed rules and objects from YAML are collected too, so that `export`
 //! and `sync` can say what they leave alone.
+//!
+//! An address list is stored in network sets, its *parts*. If it is downloaded, a ListSource, its *source*, has the URLs. The list is
+//! *standalone* if the command `list` has set them, and not a rule or a block.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -140,6 +143,7 @@ impl<'a> State<'a> {
             AnyResource::HostEndpoint(_) => self.in_yaml.push(object),
             AnyResource::GlobalNetworkPolicy(_) | AnyResource::NetworkPolicy(_) => self.add_policy(object),
             AnyResource::NatPolicy(_) => match NatRule::of(object) {
+                // A timed command that is stored as two objects is listed only once.
                 Some(rule) if rule.nat.end.is_some() && rule.is_leaving_half => {}
                 Some(rule) if rule.nat.end.is_some() => self.timed.push(rule.command()),
                 Some(_) => self.nat.push(object),
@@ -187,7 +191,8 @@ impl<'a> State<'a> {
             return;
         }
         let has_owner = ban::owner_in_name(&set.meta().name).is_some();
-        if set.block().is_none() || set.expiries().next().is_some() || has_owner {
+        let is_permanent_block = set.block().is_some() && set.expiries().next().is_none();
+        if !is_permanent_block || has_owner {
             return;
         }
         match single_net(set) {
@@ -234,7 +239,8 @@ impl<'a> State<'a> {
                 lines.rules.push(line(Vec::new()));
             }
         }
-        // `--list` cannot name a list in another place of a rule, such as `--except`.
+
+        // `--list` cannot name a list in another place of a rule, such as `--except`. Such a list gets a line of its own.
         for PermanentRule { id, policy, .. } in self.rules.values() {
             for name in id.names().map(|name| list_name(name)).filter(|name| uses_list(policy, name)) {
                 self.add_list_line(name, &mut lines);

@@ -94,21 +94,14 @@ impl<'a> Planner<'a> {
         let stored = Stored::read(self.source)?;
 
         // A host may be named in only one line, so remember where it was.
-        let mut lines = BTreeMap::new();
-        let mut note_line = |host: &'a String, line: u64| match lines.insert(host, line) {
-            Some(first) => Err(PlanError::on_line(
-                line,
-                format!("line {first} is about {host} too; write one line for each host"),
-            )),
-            None => Ok(()),
-        };
+        let mut line_of_host = BTreeMap::new();
 
         let mut changed = BTreeSet::new();
         for Numbered { line, value: protect } in &self.file.protections {
             let all = protect.named.is_empty().then(|| self.facts.hosts.keys());
             let mut has_changed = false;
             for host in protect.named.iter().chain(all.into_iter().flatten()) {
-                note_line(host, *line)?;
+                record_line(&mut line_of_host, host, *line)?;
                 if on_line(*line, self.plan_host(&stored, protect, host))? {
                     changed.insert(host);
                     has_changed = true;
@@ -125,7 +118,7 @@ impl<'a> Planner<'a> {
         let mut opened = BTreeSet::new();
         for Numbered { line, value: hosts } in &self.file.unprotected {
             for host in hosts {
-                note_line(host, *line)?;
+                record_line(&mut line_of_host, host, *line)?;
                 if self.state.hosts.contains_key(host.as_str()) {
                     opened.insert(host.clone());
                 } else if !self.state.nodes.contains(host.as_str()) {
@@ -194,6 +187,8 @@ impl<'a> Planner<'a> {
         for Numbered { line, value: rules } in &self.file.rules {
             let options = rules.named.applied_to(Options::NONE);
             let wanted = Wanted { options, comment: rules.comment.as_deref().unwrap_or_default() };
+
+            // A line has one rule for each port. Collect those that are not stored as the line asks.
             let mut new = Vec::new();
             for id in rules.ids().map_err(|why| PlanError::on_line(*line, why))? {
                 let key = id.key();
@@ -261,6 +256,7 @@ impl<'a> Planner<'a> {
     /// Whether a name is a host, a list or a DNS name, once the lists of the file are stored.
     fn meaning(&self, name: &str) -> Result<Meaning, PlanError> {
         let list = list_name(name);
+        // A list that a rule or a block of the file defines wins over a host. A host wins over all other lists.
         let is_blocked = match (self.file.lists.get(list), self.state.lists.get(list)) {
             (Some(new), _) if !new.value.list.is_standalone => new.value.purpose != Purpose::Rules,
             _ if self.state.nodes.contains(name) => return Ok(Meaning::Host),
@@ -398,6 +394,7 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
+    /// Warns about the changed hosts, rules and NAT, and refuses NAT that would cause a lockout.
     fn warn_of_effects(
         &mut self,
         hosts: &BTreeSet<&String>,
@@ -441,7 +438,7 @@ impl<'a> Planner<'a> {
         let mut left_alone = Vec::from_iter(left_alone(&after).into_iter().map(Message::from));
         left_alone.extend(kept_lists::warnings(self.file, &after));
 
-        // A download can have another content each time, and its URL is in a line of its own.
+        // `new_contents` is added after this check, because a download can differ each time. The user has agreed to the line with its URL.
         if let Some(agreed) = &self.file.agreed
             && let Some(line) = difference.iter().find(|line| !agreed.contains(&line.to_string()))
         {
@@ -465,6 +462,21 @@ impl<'a> Planner<'a> {
         self.plan.results = vec![ResultLine::new(ResultAction::Sync, counts, self.plan.is_change())];
         self.plan.difference = difference;
         Ok(self.plan)
+    }
+}
+
+/// Records the line that names a host, and refuses a second one.
+fn record_line<'a>(
+    line_of_host: &mut BTreeMap<&'a String, u64>,
+    host: &'a String,
+    line: u64,
+) -> Result<(), PlanError> {
+    match line_of_host.insert(host, line) {
+        Some(first) => Err(PlanError::on_line(
+            line,
+            format!("line {first} is about {host} too; write one line for each host"),
+        )),
+        None => Ok(()),
     }
 }
 

@@ -3,6 +3,9 @@
 //!
 //! A suggested rule names the address and the port that clients *dial*, which are those before NAT. The pods and containers behind them get
 //! new addresses when they are replaced.
+//!
+//! In a `Published` port, `at` and `port` are what clients dial, and `at` is `None` for the addresses of the host itself. `target` and
+//! `target_port` are the destination after NAT. A *plain* rule has neither `--address` nor `--forward`.
 
 use std::collections::BTreeSet;
 
@@ -41,6 +44,7 @@ impl NetworkCheck<'_> {
     /// does not apply there, so the warning suggests `--address`.
     pub(super) fn load_balancer(&self, id: &RuleId, host: &Host<'_>) -> Option<Message> {
         let named = &self.ends.own.nets;
+        // A rule that names no address is meant for the host itself if it has all ports, or opens a port that the host serves.
         if named.is_empty()
             && (id.ports == Ports::Any || (id.action == Action::Allow && host.serves(id.ports)))
         {
@@ -90,6 +94,7 @@ impl NetworkCheck<'_> {
             let hosts = Vec::from_iter(self.hosts.iter().take(COMPARED_MAX).filter(is_unwarned));
             let is_closed =
                 |host: &&Host<'_>| host.scope.as_ref().is_some_and(|scope| scope.closes_forwarding);
+            // With closed forwarding, only an `allow --address` can have opened such a service.
             if hosts.is_empty() || (hosts.iter().all(is_closed) && !has_allow_with_address(source, id.ports)?)
             {
                 continue;
@@ -133,6 +138,8 @@ impl NetworkCheck<'_> {
         let has_target = |one: &Published| {
             one.target.is_some_and(|target| forward.to.is_anywhere() || overlaps(named, target.into()))
         };
+
+        // The rule misses a published port if it names the dialled port, but does not let the translated connection match.
         let is_missed = |one: &Published| {
             let is_named = one.at.is_some_and(|at| overlaps(named, at));
             let is_meant =
@@ -175,7 +182,10 @@ impl NetworkCheck<'_> {
 
     /// Warns of each `--address` that no host has or translates. A typing error would otherwise leave a service open, or closed, unnoticed.
     fn unknown_addresses(&self, plan: &mut ObjectPlan) {
-        let Some(id) = self.ids.first().filter(|_| self.knows_all && !self.hosts.is_empty()) else { return };
+        let Some(id) = self.ids.first() else { return };
+        if !self.knows_all || self.hosts.is_empty() {
+            return;
+        }
         let is_unknown = |net: &&IpNet| !self.hosts.iter().any(|host| host.receives(**net));
 
         let unknown = id.address.nets.iter().take(COMPARED_MAX).filter(is_unknown);
@@ -258,6 +268,7 @@ fn port(protocol: u8, port: u16) -> Ports {
     Ports::Range { first: port, last: port, protocol: protocol_name(protocol) }
 }
 
+/// Whether an `allow --address` for one of these ports is in force.
 fn has_allow_with_address(source: &dyn Source, ports: Ports) -> Result<bool, PlanError> {
     let policies = in_force(source, Kind::GlobalNetworkPolicy, "")?;
     let mut rules = policies
