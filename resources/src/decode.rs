@@ -72,7 +72,7 @@ impl AnyResource {
     ///
     /// It covers only the kinds that have many objects, and only valid text as this version writes it. Otherwise it returns `None`.
     pub fn from_stored(kind: Kind, json: &[u8]) -> Option<AnyResource> {
-        let decode: fn(&str) -> serde_json::Result<AnyResource> = match kind {
+        let parse: fn(&str) -> serde_json::Result<AnyResource> = match kind {
             Kind::GlobalNetworkPolicy => {
                 |text| serde_json::from_str(text).map(AnyResource::GlobalNetworkPolicy)
             }
@@ -83,9 +83,11 @@ impl AnyResource {
         };
 
         let text = str::from_utf8(json).ok()?;
+
+        // This version writes the kind and the API version first.
         let head = [r#"{"kind":""#, kind.name(), r#"","apiVersion":""#, kind.api_version(), "\""];
         head.into_iter().try_fold(text, |rest, part| rest.strip_prefix(part))?;
-        schema::is_correct_text(text, AnyResource::fields(kind)).then(|| decode(text).ok())?
+        if schema::is_correct_text(text, AnyResource::fields(kind)) { parse(text).ok() } else { None }
     }
 }
 

@@ -168,16 +168,16 @@ impl FieldErrors {
         if self.is_full() {
             return;
         }
-        let error = match self.0.len() {
-            ERRORS_MAX => ValueError::new(error.cause, "there are more errors, which are not shown"),
-            _ => error,
+        let (value, error) = match self.0.len() {
+            ERRORS_MAX => (None, ValueError::new(error.cause, "there are more errors, which are not shown")),
+            _ => (value, error),
         };
 
-        let value = value.filter(|_| self.0.len() < ERRORS_MAX);
-
         // The cause may be a character that only looks like ASCII, such as a typographic quote.
-        let advice =
-            value.as_ref().and_then(Value::as_str).filter(|_| !error.reason.is_empty()).and_then(lookalike);
+        let advice = match &value {
+            Some(Value::String(text)) if !error.reason.is_empty() => lookalike(text),
+            _ => None,
+        };
         let reason = advice.map(|advice| format!("{}; {advice}", error.reason)).unwrap_or(error.reason);
         self.0.push(FieldError { path: path.into(), value, reason, cause: error.cause });
     }

@@ -107,8 +107,15 @@ fn felix_settings(spec: &FelixConfigurationSpec) -> Vec<FieldWarning> {
 
 fn workload_settings(spec: &WorkloadEndpointSpec) -> Vec<FieldWarning> {
     let host_port = spec.ports.iter().position(|port| port.host_port.is_some_and(|port| port != 0));
-    let host_port = host_port.map(|index| only_stored(&format!("ports[{index}].hostPort")));
-    host_port.into_iter().chain((!spec.qos_controls.is_empty()).then(|| only_stored("qosControls"))).collect()
+
+    let mut warnings = Vec::new();
+    if let Some(index) = host_port {
+        warnings.push(only_stored(&format!("ports[{index}].hostPort")));
+    }
+    if !spec.qos_controls.is_empty() {
+        warnings.push(only_stored("qosControls"));
+    }
+    warnings
 }
 
 fn only_stored(field: &str) -> FieldWarning {

@@ -55,7 +55,9 @@ impl InterfaceAddresses {
 
     /// Without the addresses that are not in `allowed`.
     pub fn only(mut self, allowed: &[IpAddr]) -> InterfaceAddresses {
-        self.0.values_mut().for_each(|addresses| addresses.retain(|address| allowed.contains(address)));
+        for addresses in self.0.values_mut() {
+            addresses.retain(|address| allowed.contains(address));
+        }
         self.0.into()
     }
 
@@ -138,12 +140,12 @@ impl ReportedAddresses {
     ///
     /// Two interfaces count as being on one link if the network of one contains an address of the other.
     pub fn on_links<'a>(&self, peer: &HostEndpoint, links: &'a Links) -> BTreeSet<(IpAddr, &'a str)> {
-        let reported = self.0.get(&peer.spec.node).filter(|_| peer.is_protected());
+        let reported = if peer.is_protected() { self.0.get(&peer.spec.node) } else { None };
 
         let mut found = BTreeSet::new();
         for addresses in reported.iter().flat_map(|interfaces| interfaces.0.values()) {
-            let shared = addresses.iter().copied().filter(is_visible_to_others);
-            for interface in shared.flat_map(|address| interfaces_towards(address, links)) {
+            let visible = addresses.iter().copied().filter(is_visible_to_others);
+            for interface in visible.flat_map(|address| interfaces_towards(address, links)) {
                 found.extend(addresses.iter().copied().filter(is_link_local_v6).map(|own| (own, interface)));
             }
         }

@@ -183,7 +183,8 @@ pub fn shared_ports_text(tcp: &Rule, udp: &Rule) -> Option<String> {
 /// Shortens a selector that `allow` has generated to what the user typed: `role == 'web'` becomes `role=web`. Other selectors stay as they
 /// are.
 pub fn selector_text(text: &str) -> String {
-    let term = |term: &str| match term.strip_suffix('\'').and_then(|term| term.split_once(" == '")) {
+    // A selector of `allow` has the form `a == 'x' && b == 'y' || c == 'z'`. `None` stands for a part with any other form.
+    let short_term = |term: &str| match term.strip_suffix('\'').and_then(|term| term.split_once(" == '")) {
         _ if term == format!("has({PROTECTED})") => Some("protected hosts".to_owned()),
         Some((key, value)) if key.contains([' ', '(', '!']) || value.contains('\'') => None,
         Some((HOST, name)) => Some(name.to_owned()),
@@ -194,10 +195,10 @@ pub fn selector_text(text: &str) -> String {
         pair => pair.map(|(key, value)| format!("{key}={value}")),
     };
 
-    let alternative =
-        |terms: &str| Some(terms.split(" && ").map(term).collect::<Option<Vec<_>>>()?.join(","));
+    let short_alternative =
+        |terms: &str| Some(terms.split(" && ").map(short_term).collect::<Option<Vec<_>>>()?.join(","));
     text.split(" || ")
-        .map(alternative)
+        .map(short_alternative)
         .collect::<Option<Vec<_>>>()
         .map_or_else(|| text.to_owned(), |parts| parts.join(" or "))
 }

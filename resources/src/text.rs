@@ -37,6 +37,7 @@ fn utf8(bytes: &[u8]) -> Result<String, EncodingError> {
     }
 
     for (index, line) in bytes.split(|byte| *byte == b'\n').enumerate() {
+        // The first chunk has the text before the first invalid byte. A `#` after a quote may be inside a string.
         let Some(start) = line.utf8_chunks().next().filter(|start| !start.invalid().is_empty()) else {
             continue;
         };
@@ -67,6 +68,7 @@ fn collect(
     encoding: &'static str,
 ) -> Result<String, EncodingError> {
     let mut text = String::new();
+    // An incomplete character at the end counts as one invalid character.
     for character in characters.chain(rest.first().map(|_| None)) {
         match character {
             Some(character) => text.push(character),

@@ -23,6 +23,7 @@ impl<N: Copy + Ord + Into<u128>> Ranges<N> {
         ranges.retain(|(first, last)| first <= last);
         ranges.sort_unstable();
 
+        // Merge each range into the previous one if they overlap or are adjacent.
         ranges.dedup_by(|next, previous| {
             let touches = next.0.into() <= u128::saturating_add(previous.1.into(), 1);
             if touches {
@@ -135,12 +136,17 @@ impl Ranges {
     /// All numbers that the set lacks.
     pub fn complement(&self) -> Ranges {
         let mut gaps = Vec::new();
-        let mut next = Some(0);
+        // `None` after a range that ends at the highest number.
+        let mut gap_start = Some(0);
         for (first, last) in self.iter() {
-            gaps.extend(next.zip(first.checked_sub(1)));
-            next = last.checked_add(1);
+            if let (Some(start), Some(end)) = (gap_start, first.checked_sub(1)) {
+                gaps.push((start, end));
+            }
+            gap_start = last.checked_add(1);
         }
-        gaps.extend(next.map(|first| (first, u128::MAX)));
+        if let Some(start) = gap_start {
+            gaps.push((start, u128::MAX));
+        }
 
         Ranges { ranges: gaps.into(), name: None }
     }
@@ -183,6 +189,7 @@ impl<N: Ord> Ord for Ranges<N> {
 }
 
 /// Divides the numbers from `lowest` to `highest` into consecutive parts, so that each of `ranges` has all of a part or none of it.
+/// For example, the range 20-22 divides 0-99 into 0-19, 20-22 and 23-99.
 pub fn partition((lowest, highest): Range, ranges: impl IntoIterator<Item = Range>) -> Vec<Range> {
     let edges = ranges.into_iter().flat_map(|(first, last)| [Some(first), last.checked_add(1)]).flatten();
     let starts: BTreeSet<u128> =

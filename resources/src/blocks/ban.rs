@@ -41,7 +41,8 @@ impl Ban {
             return None;
         }
 
-        let ([only], Some(net)) = (nets, net_in_name(name)) else { return None };
+        let net = net_in_name(name)?;
+        let [only] = nets else { return None };
         (parse_net(only) == Some(net)).then_some(Ban { net, end: Time::of(annotations) })
     }
 }
@@ -66,6 +67,8 @@ pub fn owner_in_name(name: &str) -> Option<&str> {
 pub fn net_in_name(name: &str) -> Option<IpNet> {
     let plain = name.strip_suffix(owner_in_name(name)?)?.strip_suffix('.')?;
     let text = plain.strip_prefix(NAME_PREFIX)?;
+
+    // Only the name of an IPv6 ban has dashes. They stand for the colons, and the last one for the slash.
     let Some((address, bits)) = text.rsplit_once('-') else {
         return Some(IpAddr::from(text.parse::<Ipv4Addr>().ok()?).into());
     };

@@ -108,6 +108,7 @@ impl DropProblem {
             return PUBLISH.into();
         }
 
+        // Without a table, the filter is one that the kernel does not trace. Without a handle, the policy of a chain drops the packet.
         match by.handle {
             _ if by.table.is_empty() => "Look for rules of iptables-legacy, and for BPF programs".into(),
             None if by.is_policy_of_docker() => {

@@ -144,7 +144,7 @@ impl NatRule {
         }
     }
 
-    /// The ports of one protocol that the rule can translate.
+    /// The ports of one protocol that the rule can translate: those of its conditions, without those of its exceptions.
     fn ports(&self, protocol: u8) -> Ranges {
         let ports_of = |conditions: &[NatCondition]| {
             intersection(conditions.iter().filter_map(|condition| condition.ports(protocol)))

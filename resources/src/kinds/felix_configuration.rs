@@ -323,8 +323,8 @@ fn one_of(words: &'static [&'static str]) -> impl Fn(&str) -> Result<(), String>
 
 /// Checks `interfacePrefix`. As in Calico, a prefix may be longer than an interface name, and then has no effect.
 fn prefixes(text: &str) -> Result<(), String> {
-    let legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
-    if !text.split(',').all(|word| !word.is_empty() && word.bytes().all(legal)) {
+    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
+    if !text.split(',').all(|word| !word.is_empty() && word.bytes().all(is_legal)) {
         let reason = "must be prefixes of interface names: letters, digits, '_' and '-', separated by commas";
         return Err(reason.to_owned());
     }
@@ -347,11 +347,11 @@ fn exclusions(text: &str) -> Result<(), String> {
 
 /// `N/second`, `N/minute`, `N/hour` or `N/day`.
 fn rate(text: &str) -> Result<(), String> {
-    let whole = |text: &str| {
+    let is_positive_integer = |text: &str| {
         text.bytes().all(|byte| byte.is_ascii_digit()) && text.parse::<u32>().is_ok_and(|n| n > 0)
     };
     match text.split_once('/') {
-        Some((count, "second" | "minute" | "hour" | "day")) if whole(count) => Ok(()),
+        Some((count, "second" | "minute" | "hour" | "day")) if is_positive_integer(count) => Ok(()),
         _ => Err("must be N/second, N/minute, N/hour or N/day".to_owned()),
     }
 }
@@ -378,7 +378,8 @@ fn check_addresses(checker: &mut Checker, settings: &Map<String, Value>) {
     {
         let Some(value) = settings.get(field).filter(|value| *value != "") else { continue };
         let address = value.as_str().and_then(|text| text.parse::<IpAddr>().ok());
-        if address.is_none_or(|address| address.is_ipv4() != (version == 4)) {
+        let is_valid = address.is_some_and(|address| address.is_ipv4() == (version == 4));
+        if !is_valid {
             let reason = format!("{field} must be a valid IPv{version} address");
             checker.invalid(&format!("spec.{field}"), value.clone(), reason);
         }

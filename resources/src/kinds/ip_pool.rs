@@ -129,8 +129,8 @@ impl Definition for IPPool {
         if new.cidr != old.cidr {
             checker.invalid("spec.cidr", new.cidr.as_str(), format!("CIDR cannot be changed; {GUIDE}"));
         }
-        if let (Some(size), Some(old)) = (new.block_size, old.block_size)
-            && size != old
+        if let (Some(size), Some(old_size)) = (new.block_size, old.block_size)
+            && size != old_size
         {
             checker.invalid("spec.blockSize", size, format!("Block size cannot be changed; {GUIDE}"));
         }
@@ -169,6 +169,7 @@ impl IPPoolSpec {
         let family = Family::of(&net);
         // The allowed prefix lengths of a block, and the default one.
         let (sizes, default_size) = family.select((20..=32, 26), (116..=128, 122));
+        // A block size of 0 counts as omitted.
         let size = self.block_size.filter(|size| *size != 0);
         if !self.disabled && u32::from(net.prefix_len()) > size.unwrap_or(default_size) {
             invalid(

@@ -155,6 +155,7 @@ impl PortForwardSpec {
             });
         }
 
+        // Without `toAddress`, the target is the host itself.
         let Some(address) = &self.to_address else {
             if !self.whole_address && (self.to_port.is_none() || self.masquerade) {
                 checker.required(
@@ -183,10 +184,11 @@ impl PortForwardSpec {
         }
 
         let parsed = |text: &Option<String>| text.as_deref().and_then(|text| parse_address(text).ok());
+        let is_own_target = parsed(&self.to_address).is_some_and(|to| Some(to) == parsed(&self.address));
         match &self.to_address {
             None => checker
                 .required("spec.portForward.toAddress", "wholeAddress needs the address of another machine"),
-            Some(target) if parsed(&self.to_address).is_some_and(|to| Some(to) == parsed(&self.address)) => {
+            Some(target) if is_own_target => {
                 checker.invalid(
                     "spec.portForward.toAddress",
                     target.as_str(),

@@ -32,11 +32,14 @@ pub(crate) fn check_domains(
 
 fn check_list(checker: &mut Checker, list: &str, rules: &[Rule], obstacle: Option<&str>) {
     let is_ingress = list == INGRESS;
+    // The own side of a rule is the endpoint to which the policy applies. The other side is its peer.
+    let (own_side, other_side) =
+        if is_ingress { ("destination", "source") } else { ("source", "destination") };
+
     for (index, rule) in rules.iter().enumerate().filter(|(_, rule)| rule.has_domains()) {
         let path = |side: &str| format!("{list}[{index}].{side}.domains");
-        let (source, destination) = (("source", &rule.source), ("destination", &rule.destination));
-        let ((own_side, own), (other_side, other)) =
-            if is_ingress { (destination, source) } else { (source, destination) };
+        let (own, other) =
+            if is_ingress { (&rule.destination, &rule.source) } else { (&rule.source, &rule.destination) };
 
         if !own.domains.is_empty() {
             let reason = "names stand for the other end: the destination of an egress rule, or the source of an ingress rule";

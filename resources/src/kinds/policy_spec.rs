@@ -108,10 +108,12 @@ impl PolicySpec {
         if self.pre_dnat {
             return vec![PolicyType::Ingress];
         }
-        match (self.ingress.is_empty(), self.egress.is_empty()) {
-            (false, false) => vec![PolicyType::Ingress, PolicyType::Egress],
-            (true, false) => vec![PolicyType::Egress],
-            (_, true) => vec![PolicyType::Ingress],
+        if self.egress.is_empty() {
+            vec![PolicyType::Ingress]
+        } else if self.ingress.is_empty() {
+            vec![PolicyType::Egress]
+        } else {
+            vec![PolicyType::Ingress, PolicyType::Egress]
         }
     }
 

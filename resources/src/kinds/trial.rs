@@ -70,8 +70,8 @@ impl Definition for Trial {
 
     fn check(&self, checker: &mut Checker) {
         let spec = &self.spec;
-        let is_allowed = |duration: &Duration| (DURATION_MIN..=DURATION_MAX).contains(duration);
-        if parse_duration(&spec.duration).filter(is_allowed).is_none() {
+        let is_allowed = |duration: Duration| (DURATION_MIN..=DURATION_MAX).contains(&duration);
+        if !parse_duration(&spec.duration).is_some_and(is_allowed) {
             let reason = "must be a duration from 5s to 1h, for example 60s";
             checker.invalid("spec.duration", spec.duration.as_str(), reason);
         }

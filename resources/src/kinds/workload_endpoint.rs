@@ -52,7 +52,9 @@ impl Definition for WorkloadEndpoint {
 
     fn set_defaults(&mut self) {
         let (spec, meta) = (&self.spec, &mut self.metadata);
-        if let (true, Some(name)) = (meta.name.is_empty(), spec.derived_name()) {
+        if let Some(name) = spec.derived_name()
+            && meta.name.is_empty()
+        {
             meta.name = name;
         }
         if let Some(namespace) = &meta.namespace {
@@ -173,9 +175,9 @@ impl WorkloadEndpointSpec {
             _ => &self.workload,
         };
         let parts = [&self.node, &self.orchestrator, workload, &self.endpoint];
-        let whole = |part: &str| !part.is_empty() && !part.starts_with('-') && !part.ends_with('-');
+        let is_valid = |part: &str| !part.is_empty() && !part.starts_with('-') && !part.ends_with('-');
         let parts: Option<Vec<String>> =
-            parts.iter().map(|part| whole(part).then(|| part.replace('-', "--"))).collect();
+            parts.iter().map(|part| is_valid(part).then(|| part.replace('-', "--"))).collect();
         parts.map(|parts| parts.join("-"))
     }
 }
@@ -221,8 +223,8 @@ fn check_workload_port(checker: &mut Checker, path: &str, port: &WorkloadEndpoin
 /// Six bytes in hexadecimal, separated by `:` or `-`.
 fn is_mac(text: &str) -> Result<(), String> {
     let separator = if text.contains('-') { '-' } else { ':' };
-    let byte = |part: &str| part.len() == 2 && part.bytes().all(|digit| digit.is_ascii_hexdigit());
-    if text.split(separator).count() != 6 || !text.split(separator).all(byte) {
+    let is_byte = |part: &str| part.len() == 2 && part.bytes().all(|digit| digit.is_ascii_hexdigit());
+    if text.split(separator).count() != 6 || !text.split(separator).all(is_byte) {
         return Err("must be a MAC address".to_owned());
     }
     Ok(())

@@ -198,11 +198,11 @@ fn document_starts(text: &str) -> Vec<Start> {
     let mut byte = 0;
     for (index, line) in text.split_inclusive('\n').enumerate() {
         let content = line.trim();
-        let marker = line
+        let is_marker = line
             .strip_prefix("---")
             .is_some_and(|rest| rest.trim_end().is_empty() || rest.starts_with([' ', '\t']));
-        let first = starts.is_empty() && !content.is_empty() && !content.starts_with(['#', '%']);
-        if marker || first {
+        let is_first_content = starts.is_empty() && !content.is_empty() && !content.starts_with(['#', '%']);
+        if is_marker || is_first_content {
             starts.push(Start { line: index + 1, byte });
         }
         byte += line.len();
@@ -235,9 +235,12 @@ impl Reader<'_> {
             Tree::List(items) => items.into_iter().for_each(|item| self.node(item, listed)),
             Tree::Map(_) => {
                 let (version, kind) = (text_of(&node, "apiVersion"), text_of(&node, "kind"));
-                match (kind.strip_suffix("List").and_then(|kind| find_kind(version, kind)), version, kind) {
+                // A `HostEndpointList` has items of the kind HostEndpoint.
+                let item_kind = kind.strip_suffix("List").and_then(|kind| find_kind(version, kind));
+                match (item_kind, version, kind) {
                     (Some(kind), ..) => self.list(node, Some(kind)),
                     (None, "v1" | "", "List") => self.list(node, None),
+                    // A plain `List` can also have the API version of Calico's kinds, of which Tier is one.
                     (None, _, "List") if find_kind(version, Kind::Tier.name()).is_some() => {
                         self.list(node, None)
                     }

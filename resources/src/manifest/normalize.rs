@@ -94,6 +94,7 @@ impl Normalizer {
             match item {
                 // A network set has so many items that their paths would take most of the time.
                 _ if item.is_nested() => self.value(element, item, &format!("{path}[{index}]")),
+                // In a list of texts, the word `null` is a text. Only `~` is null there.
                 Shape::String if element.text() != Some("~") => self.value(element, item, path),
                 _ if element.is_null() => {}
                 _ => self.value(element, item, path),
@@ -189,8 +190,9 @@ fn port_range(text: &str) -> Option<String> {
 /// The value of a setting without a schema, if it is a boolean. `Off` is also a log level, so the name has to confirm it.
 fn stored_boolean(text: &str, path: &str) -> Option<bool> {
     let is_switch = path.contains("Enabled") || path.contains("Disable");
-    yaml::boolean(text)
-        .filter(|_| is_switch || text.eq_ignore_ascii_case("yes") || text.eq_ignore_ascii_case("no"))
+    let is_yes_or_no = text.eq_ignore_ascii_case("yes") || text.eq_ignore_ascii_case("no");
+
+    if is_switch || is_yes_or_no { yaml::boolean(text) } else { None }
 }
 
 /// Makes a value without quotes a text, also the word `null`.
@@ -202,6 +204,7 @@ fn keep_text(node: &mut Node) {
     }
 }
 
+/// Keeps the first of equal texts. It needs two passes, because `seen` borrows from the items.
 fn remove_repeated(items: &mut Vec<Node>) {
     let mut seen = BTreeSet::new();
     let is_first: Vec<bool> =

@@ -127,10 +127,11 @@ fn among_protected(selector: &str) -> String {
 }
 
 fn build(metadata: ObjectMeta, selector: String, nat: &Nat) -> AnyResource {
-    let is_forwarded = nat.forward().is_none();
+    // Masqueraded connections are filtered as forwarded ones. A port forward is filtered before NAT, as a connection to the host.
+    let is_masquerading = nat.forward().is_none();
     let spec = PolicySpec {
-        tier: if is_forwarded { FORWARD_TIER } else { DEFAULT_TIER }.to_owned(),
-        apply_on_forward: is_forwarded,
+        tier: if is_masquerading { FORWARD_TIER } else { DEFAULT_TIER }.to_owned(),
+        apply_on_forward: is_masquerading,
         selector,
         types: vec![PolicyType::Ingress],
         ingress: clients(nat).into_iter().flat_map(|nets| rules(nat, nets)).collect(),
@@ -145,7 +146,8 @@ fn build(metadata: ObjectMeta, selector: String, nat: &Nat) -> AnyResource {
 /// The networks for the source of each rule. A rule has only one IP version, unless it is for everybody.
 fn clients(nat: &Nat) -> Vec<Vec<String>> {
     let by_family = Family::ALL.map(|family| nat.clients(family));
-    if by_family.iter().all(|nets| nets.iter().any(|net| net.prefix_len() == 0)) {
+    let is_for_everybody = by_family.iter().all(|nets| nets.iter().any(|net| net.prefix_len() == 0));
+    if is_for_everybody {
         return vec![Vec::new()];
     }
 

@@ -147,7 +147,7 @@ impl Nat {
 
         if !self.from.is_empty() {
             self.from.iter().filter(|net| Family::of(net) == family).copied().collect()
-        } else if family == Family::V6 && self.forward().is_none() {
+        } else if family == Family::V6 && self.masquerading().is_some() {
             vec![PRIVATE_IPV6]
         } else {
             vec![IpNet::new_assert(family.unspecified(), 0)]
@@ -156,7 +156,9 @@ impl Nat {
 
     /// Whether the host must forward packets of this IP version to other machines.
     pub fn needs_forwarding(&self, family: Family) -> bool {
-        self.forward().is_none_or(|forward| forward.address.is_some()) && !self.clients(family).is_empty()
+        let targets_host_itself = self.forward().is_some_and(|forward| forward.address.is_none());
+
+        !targets_host_itself && !self.clients(family).is_empty()
     }
 
     /// Whether it applies at this time. On a host whose clock is not set, NAT with an end has ended, as an `allow` has.
@@ -317,6 +319,7 @@ impl PortForward {
 
     /// Whether both have a port of the host.
     pub fn shares_port_with(&self, other: &PortForward) -> bool {
+        // If two ranges overlap, both contain the later of their starts.
         let first = *self.ports.start().max(other.ports.start());
 
         self.protocols
@@ -326,7 +329,11 @@ impl PortForward {
 
     /// Whether both apply at an address of the host.
     pub fn shares_address_with(&self, other: &PortForward) -> bool {
-        self.public.zip(other.public).is_none_or(|(own, other)| own == other)
+        match (self.public, other.public) {
+            (Some(own), Some(other)) => own == other,
+            // One of them applies at all addresses.
+            _ => true,
+        }
     }
 
     /// The target as `--to` takes it: `10.0.0.5`, `[fd00::5]:80` or `:8080`.
@@ -346,8 +353,10 @@ impl NatPolicies {
         for object in objects {
             let AnyResource::NatPolicy(policy) = object else { continue };
             let text = &policy.spec.selector;
-            if !by_selector.contains_key(text) {
-                by_selector.extend(text.parse().ok().map(|selector| (text.clone(), (selector, Vec::new()))));
+            if !by_selector.contains_key(text)
+                && let Ok(selector) = text.parse::<Selector>()
+            {
+                by_selector.insert(text.clone(), (selector, Vec::new()));
             }
 
             if let Some((_, all)) = by_selector.get_mut(text) {

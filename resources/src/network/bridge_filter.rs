@@ -76,12 +76,15 @@ impl HostNetwork {
             ends.names_both_ends() || self.interface_to(*address).is_none_or(|found| found == name)
         };
 
+        // The sample of one end is its first address that can be behind the bridge.
         let example = |nets: &[IpNet]| match nets {
             [] => Some(family.unspecified()),
             _ => nets.iter().filter(|net| Family::of(net) == family).map(IpNet::addr).find(is_behind),
         };
-        let examples = example(&ends.clients).zip(example(&ends.servers));
-        examples.is_some_and(|(client, server)| is_for_all || networks.connect(client, server))
+        match (example(&ends.clients), example(&ends.servers)) {
+            (Some(client), Some(server)) => is_for_all || networks.connect(client, server),
+            _ => false,
+        }
     }
 
     /// Whether the packets within this bridge meet the rules. `None` for another interface, and if an older node has not said so.
@@ -111,11 +114,11 @@ impl HostNetwork {
         let routes =
             self.routing.routes.iter().filter(|route| route.interfaces.iter().any(|one| one == name));
         let mut nets = routes.map(|route| route.to);
+        let locates_guests = |net: IpNet| {
+            is_filtered(Family::of(&net)) && !is_link_local_v6(&net.addr()) && !net.addr().is_multicast()
+        };
 
-        is_filtered(family)
-            && !nets.any(|net| {
-                is_filtered(Family::of(&net)) && !is_link_local_v6(&net.addr()) && !net.addr().is_multicast()
-            })
+        is_filtered(family) && !nets.any(locates_guests)
     }
 
     /// Whether a machine is at a bridge whose packets meet no rule. It then reaches the guests there even if it is blocked.

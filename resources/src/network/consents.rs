@@ -24,10 +24,12 @@ impl HostNetwork {
         for policy in network.forward_policies.iter_mut().filter(|policy| policy.accepts_our_mark) {
             let family = policy.family();
             for nat in nat.iter().filter(|nat| nat.past_docker && nat.needs_forwarding(family)) {
-                policy.add_exceptions(&RuleConnections::of_nat(nat, family), nat.forward().is_some());
+                let names_protocols = nat.forward().is_some();
+                policy.add_exceptions(&RuleConnections::of_nat(nat, family), names_protocols);
             }
             for rule in rules.iter().filter(|rule| rule.options().past_docker && has_family(rule, family)) {
-                policy.add_exceptions(&RuleConnections::of_rule(rule, family), rule.protocol.is_some());
+                let names_protocols = rule.protocol.is_some();
+                policy.add_exceptions(&RuleConnections::of_rule(rule, family), names_protocols);
             }
         }
         network.with_published_consents(rules.iter().copied().filter(|rule| rule.is_before_nat()))
@@ -65,6 +67,7 @@ impl ForwardPolicy {
         use ForwardCondition::{Leaving, NotLeaving, OriginalPorts, Packet, States};
         let RuleConnections { clients, servers, service, .. } = connections;
 
+        // The conditions on the packets of the clients, for all pairs of interfaces. They exclude packets to the bridges of Docker.
         let mut common = Vec::from_iter(self.bridges.iter().cloned().map(NotLeaving));
         common.push(Packet(NatCondition::Source(self.family().nets(&clients.addresses))));
         common.push(Packet(NatCondition::Destination(self.family().nets(&servers.addresses))));

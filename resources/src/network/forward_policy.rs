@@ -152,7 +152,7 @@ impl Packets<'_> {
 
     /// Whether the condition can have this result for one of the packets.
     fn may_have(&self, condition: &NatCondition, result: bool) -> bool {
-        let (own, named) = match condition {
+        let (of_packets, of_condition) = match condition {
             NatCondition::Not(other) => return self.may_have(other, !result),
             NatCondition::Family(family) => return (*family == self.family) == result,
             NatCondition::Interface(pattern) => return self.from.may_match(pattern, result),
@@ -167,13 +167,14 @@ impl Packets<'_> {
             // A reply can go to any port.
             NatCondition::Ports(_) | NatCondition::Local | NatCondition::Unknown => return true,
         };
-        if result { named.overlaps(own) } else { !named.covers(own) }
+        if result { of_condition.overlaps(of_packets) } else { !of_condition.covers(of_packets) }
     }
 }
 
 impl End<'_> {
     /// Whether the comparison of the interface with a pattern can have this result.
     fn may_match(&self, pattern: &str, result: bool) -> bool {
+        // The interface can be a pattern too: `wg*` always matches the pattern `w*`, and can match `wg0`.
         let always_matches = matches(pattern, self.interface);
         if result { always_matches || matches(self.interface, pattern) } else { !always_matches }
     }

@@ -100,14 +100,15 @@ impl HostNetwork {
             }
 
             // A rule that names the target of a DNAT rule also sees the translated connections.
-            let mut named = RuleConnections::of_rule(rule, family);
+            let mut connections = RuleConnections::of_rule(rule, family);
             let mut targets =
                 self.nat.iter().flat_map(|nat| nat.targets()).filter_map(|to| family.number(to.address?));
-            if !rule.destination.nets.is_empty() && targets.any(|target| named.servers.addresses.has(target))
-            {
-                named.service.translated_from = Some(Ranges::all());
+            let names_target = !rule.destination.nets.is_empty()
+                && targets.any(|target| connections.servers.addresses.has(target));
+            if names_target {
+                connections.service.translated_from = Some(Ranges::all());
             }
-            Some(named)
+            Some(connections)
         })
     }
 
@@ -156,21 +157,21 @@ impl HostNetwork {
         let mut found = ForeignDrops::default();
         for policy in &self.forward_policies {
             let family = policy.family();
-            let Some(mut named) = of_family(family) else { continue };
+            let Some(mut connections) = of_family(family) else { continue };
 
             let routed = self.routed_addresses(family);
-            let clients = self.ends(&named.clients, &routed, family);
-            let servers = self.ends(&named.servers, &routed, family);
+            let clients = self.ends(&connections.clients, &routed, family);
+            let servers = self.ends(&connections.servers, &routed, family);
 
             // While forwarding is closed, containers need an `allow` for their connections to the internet.
             let uplinks = self.routing.uplinks(family);
             let leads_out = servers.iter().flatten().any(|end| uplinks.contains(&end.interface));
-            named.clients.may_be_containers |= leads_out && !named.is_nat;
+            connections.clients.may_be_containers |= leads_out && !connections.is_nat;
 
             let paths = found.0.entry((family, &policy.by)).or_default();
             for from in clients.iter().filter(|ends| !ends.is_empty()) {
                 for to in servers.iter().filter(|ends| !ends.is_empty()) {
-                    if named.is_stopped(policy, from, to) {
+                    if connections.is_stopped(policy, from, to) {
                         paths.stopped += 1;
                     } else {
                         paths.open += 1;
@@ -200,6 +201,7 @@ impl HostNetwork {
             }
         }
 
+        // Behind an uplink are also all addresses that have no other route than the default one.
         let uplinks = self.routing.uplinks(family);
         let internet = family.addresses().without(&address_ranges(&not_by_default, family));
         let by_interface = nets.into_iter().map(|(name, nets)| {

@@ -244,7 +244,9 @@ impl HostNetwork {
     /// internet.
     pub fn possible_arrivals(&self, source: IpAddr, destination: IpAddr) -> Vec<&str> {
         let mut names = self.arriving(source, destination);
-        if self.routes_of_reply(source, destination).last().is_none_or(|route| route.is_default()) {
+        let is_from_internet =
+            self.routes_of_reply(source, destination).last().is_none_or(|route| route.is_default());
+        if is_from_internet {
             for uplink in self.routing.uplinks(Family::of_address(source)) {
                 if !names.contains(&uplink) {
                     names.push(uplink);
@@ -339,13 +341,13 @@ impl HostNetwork {
         let translated_to = target.map(|target| self.translated(target, interface, destination));
         let packet = |path| Packet { translated_to, ..message.first_packet(path, source, destination) };
 
-        let last = translated_to.unwrap_or(destination).ip();
-        if self.is_own(last) || self.is_group(last) {
+        let after_nat = translated_to.unwrap_or(destination).ip();
+        if self.is_own(after_nat) || self.is_group(after_nat) {
             return vec![packet(Path::In { from: interface.to_owned() })];
         }
 
         let through = |to: &str| packet(Path::Through { from: interface.to_owned(), to: to.to_owned() });
-        self.leaving(Some(interface), source, last).into_iter().map(through).collect()
+        self.leaving(Some(interface), source, after_nat).into_iter().map(through).collect()
     }
 
     /// The new destination of a packet. A redirection leads to the primary address of the arriving interface.
@@ -361,6 +363,8 @@ impl HostNetwork {
         if is_link_local_v6(&source) {
             return Vec::new();
         }
+
+        // Routing rules can depend on the arriving interface. The reply of another machine arrives where the packet has left.
         let mut reply_arrives = LOOPBACK;
         if !self.routing.rules.is_empty() && !self.is_own(destination) {
             reply_arrives = self.leaving(None, source, destination).first().copied().unwrap_or(LOOPBACK);

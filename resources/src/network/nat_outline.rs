@@ -76,6 +76,7 @@ impl HostNetwork {
                 Entry::Occupied(group) => group.into_mut().1.push(rule),
                 Entry::Vacant(group) => {
                     group.insert((reduced.len(), vec![rule]));
+                    // The outline replaces this placeholder below.
                     reduced.push(NatRule::default());
                 }
             }
@@ -108,7 +109,9 @@ fn outline((table, family, dialled): Group<'_>, rules: &[&NatRule]) -> NatRule {
         Dialled::Any => {}
     }
 
-    if let Some(nets) = of_all(rules, destinations).filter(|_| dialled != Dialled::Host) {
+    if let Some(nets) = of_all(rules, destinations)
+        && dialled != Dialled::Host
+    {
         let wider = Family::ALL.into_iter().flat_map(|family| few_networks(family, &nets));
         conditions.push(NatCondition::Destination(wider.collect()));
     }
@@ -153,7 +156,7 @@ fn ports(rule: &NatRule) -> Option<&[(u16, u16)]> {
 
 /// At most [`RANGES_MAX`] networks that contain those of one IP version.
 fn few_networks(family: Family, nets: &[IpNet]) -> Vec<IpNet> {
-    let around = |(first, last): Range| {
+    let enclosing_net = |(first, last): Range| {
         let mut net = IpNet::from(family.address(first));
         while range_of(&net).1 < last
             && let Some(larger) = net.supernet()
@@ -164,7 +167,7 @@ fn few_networks(family: Family, nets: &[IpNet]) -> Vec<IpNet> {
     };
 
     let ranges = few_ranges(nets.iter().filter_map(|net| family.range(net)));
-    IpNet::aggregate(&ranges.into_iter().map(around).collect())
+    IpNet::aggregate(&ranges.into_iter().map(enclosing_net).collect())
 }
 
 /// Closes the smallest gaps until only [`RANGES_MAX`] ranges are left.

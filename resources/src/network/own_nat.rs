@@ -58,14 +58,14 @@ impl HostNetwork {
         reserved: &[ReservedPort],
         advertised: &BTreeSet<IpAddr>,
     ) -> HostNetwork {
-        let rules_of = |nat: &Nat| {
+        let dnat_rules = |nat: &Nat| {
             let forward = nat.forward()?;
             let reserved = if forward.takes_reserved_ports(advertised) { &[] } else { reserved };
 
             Some(self.rules_of(nat, forward, reserved))
         };
 
-        let own = all.iter().filter_map(rules_of);
+        let own = all.iter().filter_map(dnat_rules);
         let others = self.nat.iter().filter(|rule| rule.table != OWN_NAT_TABLE).cloned();
         let nat = own.flatten().chain(others).collect();
 
@@ -119,6 +119,7 @@ impl HostNetwork {
         let usable =
             nets.filter(|own| own.addr().is_ipv4() == server.is_ipv4() && can_be_gateway(&own.addr()));
 
+        // `false` sorts first, and the first of equal keys wins.
         usable.min_by_key(|own| !own.contains(&server)).map(|own| own.addr())
     }
 

@@ -60,8 +60,9 @@ impl HostNetwork {
             BTreeSet::from_iter(self.interfaces.keys().filter_map(|name| self.local_pattern(name)));
 
         if patterns.is_empty() {
-            let has_sign = |sign: &str| self.pod_tunnels().any(|(tunnel, _)| matches(sign, tunnel));
-            patterns.extend(LATE.iter().filter(|(_, sign)| has_sign(sign)).map(|(late, _)| *late));
+            // The node has no pod yet, so its tunnels show which interfaces will appear.
+            let has_tunnel = |pattern: &str| self.pod_tunnels().any(|(tunnel, _)| matches(pattern, tunnel));
+            patterns.extend(LATE.iter().filter(|(_, tunnel)| has_tunnel(tunnel)).map(|(late, _)| *late));
         }
         patterns
     }
@@ -134,7 +135,10 @@ impl HostNetwork {
     /// The interfaces or networks that a rule of this host should name instead of the address of a pod or a container, because that address
     /// is not stable. `None` for any other machine. `pod_networks` are those that the hosts of the cluster know.
     pub fn place_of(&self, address: IpAddr, pod_networks: &BTreeSet<IpNet>) -> Option<StableEnd> {
-        let interface = self.interface_to(address).filter(|_| !self.is_own(address))?;
+        let interface = self.interface_to(address)?;
+        if self.is_own(address) {
+            return None;
+        }
         if self.has_containers(interface) {
             return StableNames::of([self]).replace([interface]).pop();
         }

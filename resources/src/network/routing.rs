@@ -118,7 +118,9 @@ impl Routing {
 impl Route {
     /// Whether it leads to the internet. OpenVPN overrides the default route with its two halves.
     pub fn is_default(&self) -> bool {
-        self.to.prefix_len() <= Family::of(&self.to).select(1, 3)
+        // For IPv6, a route to 2000::/3 covers all global addresses.
+        let longest_prefix = Family::of(&self.to).select(1, 3);
+        self.to.prefix_len() <= longest_prefix
     }
 }
 
@@ -133,7 +135,9 @@ impl RoutingRule {
         let meets_conditions = self.from.contains(&source)
             && self.to.contains(&destination)
             && self.interface.as_deref().is_none_or(|name| name == arriving);
-        self.from.addr().is_ipv4() == source.is_ipv4() && meets_conditions != self.is_inverted
+        let has_same_version = self.from.addr().is_ipv4() == source.is_ipv4();
+
+        has_same_version && meets_conditions != self.is_inverted
     }
 }
 

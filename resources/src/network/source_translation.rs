@@ -61,7 +61,7 @@ impl HostNetwork {
         let mut found = None;
         let mut possible = Vec::new();
         for rule in &self.source_nat {
-            let exceptions =
+            let escapes_exceptions =
                 rule.unless.iter().map(|conditions| departure.meets_all(conditions).map(|meets| !meets));
             let address = || match rule.target {
                 SourceTarget::Masquerade => {
@@ -71,7 +71,8 @@ impl HostNetwork {
                 SourceTarget::Unknown => None,
             };
 
-            match all([departure.meets_all(&rule.conditions)].into_iter().chain(exceptions)) {
+            let applies = all([departure.meets_all(&rule.conditions)].into_iter().chain(escapes_exceptions));
+            match applies {
                 Some(false) => {}
                 None => possible.push((rule.table.as_str(), address())),
                 Some(true) => {
@@ -82,6 +83,7 @@ impl HostNetwork {
             }
         }
 
+        // A rule that keeps the source is no translation. A possible rule is a doubt only if its address differs or is unknown.
         let source = found.map_or(packet.source.ip(), |(_, address)| address);
         SourceTranslation {
             found: found.filter(|_| source != packet.source.ip()),
@@ -113,8 +115,11 @@ impl HostNetwork {
 
     /// `None` if the packet stays in the host, or if the host has no rule for it.
     fn departure<'a>(&self, packet: &'a Packet) -> Option<Departure<'a>> {
-        let leaving =
-            packet.path.interface(InterfaceSide::Leaving).filter(|_| !self.source_nat.is_empty())?;
+        if self.source_nat.is_empty() {
+            return None;
+        }
+
+        let leaving = packet.path.interface(InterfaceSide::Leaving)?;
         let arriving = packet.path.interface(InterfaceSide::Arriving);
         let dialled = Arrival {
             interface: arriving.or(Some(NO_INTERFACE)),

@@ -69,11 +69,13 @@ impl StableNames {
         if generated.is_empty() {
             return vec![plain(kept)];
         }
-        if self.others.iter().all(|other| kept.contains(other)) {
+        let pattern_adds_only_containers = self.others.iter().all(|other| kept.contains(other));
+        if pattern_adds_only_containers {
             kept.insert(0, DOCKER_BRIDGES.to_owned());
             return vec![plain(kept)];
         }
 
+        // `br-*` would match another interface too, so it gets an end of its own with the networks of the containers.
         let mut ends = Vec::new();
         if !kept.is_empty() {
             ends.push(plain(kept));

@@ -67,6 +67,7 @@ impl HostNetwork {
         }
         let interfaces: BTreeMap<String, Interface> = listed.into_iter().collect();
 
+        // The routes and the settings for forwarding name only the interfaces that remain.
         let mut routes = self.routing.routes.clone();
         for route in &mut routes {
             route.interfaces.retain(|name| interfaces.contains_key(name));

@@ -61,10 +61,12 @@ impl Arrival<'_> {
     pub fn translate<'r>(&self, rules: impl IntoIterator<Item = &'r NatRule>) -> Translation<'r> {
         let mut translation = Translation::default();
         for rule in rules {
-            let exceptions =
+            let escapes_exceptions =
                 rule.unless.iter().map(|conditions| self.meets_all(conditions).map(|meets| !meets));
+            // `None` if that is not known.
+            let applies = all([self.meets_all(&rule.conditions)].into_iter().chain(escapes_exceptions));
 
-            match (all([self.meets_all(&rule.conditions)].into_iter().chain(exceptions)), &rule.target) {
+            match (applies, &rule.target) {
                 (Some(false), _) => {}
                 (Some(true), Some(target)) => {
                     translation.found.get_or_insert((&rule.table, target));
@@ -87,7 +89,8 @@ impl Arrival<'_> {
         let leads_there =
             |rule: &&NatRule| rule.targets().any(|target| target.apply(self.destination) == destination);
         let Some(rule) = self.translate(rules).matching.into_iter().find(leads_there) else {
-            return rules.iter().all(|rule| rule.marks.is_empty() && !rule.is_outline).then_some(0);
+            let no_rule_marks = rules.iter().all(|rule| rule.marks.is_empty() && !rule.is_outline);
+            return no_rule_marks.then_some(0);
         };
 
         rule.marks.iter().try_fold(0, |mark, change| {

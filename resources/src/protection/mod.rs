@@ -227,9 +227,9 @@ impl Ssh {
             |open: &ProtoPort| (open.protocol.number(), open.port, open.net.clone(), open.interface.clone());
         let mut known = BTreeSet::from_iter(all.iter().map(identity));
         for port in self.ports.iter().copied() {
-            let like = if chosen.iter().any(|open| is_at(open, port)) { port } else { SSH_PORT };
+            let template_port = if chosen.iter().any(|open| is_at(open, port)) { port } else { SSH_PORT };
             let mut entries: Vec<ProtoPort> =
-                chosen.iter().filter(|open| is_at(open, like)).cloned().collect();
+                chosen.iter().filter(|open| is_at(open, template_port)).cloned().collect();
             if entries.is_empty() {
                 entries.push(ProtoPort::open(ProtocolName::Tcp, port));
             }
@@ -300,10 +300,14 @@ pub fn configuration(
     let [inbound, outbound] = FAILSAFE_SETTINGS;
     let mut added = Vec::new();
 
+    // `sources` has a setting only if an object sets it. Calico's default ports do not count as chosen.
     let chosen = merged.spec.failsafe_inbound_host_ports.filter(|_| merged.sources.contains_key(inbound));
     let ports = ssh.add_to(chosen.as_deref().unwrap_or_default());
     if chosen.as_ref() != Some(&ports) {
-        added.extend(own.spec.failsafe_inbound_host_ports.replace(ports).is_none().then_some(inbound));
+        if own.spec.failsafe_inbound_host_ports.is_none() {
+            added.push(inbound);
+        }
+        own.spec.failsafe_inbound_host_ports = Some(ports);
     }
     if !merged.sources.contains_key(outbound) {
         own.spec.failsafe_outbound_host_ports = Some(vec![OUTGOING_DNS]);
@@ -323,7 +327,10 @@ pub fn without_protection(mut own: FelixConfiguration) -> Option<FelixConfigurat
     remove_protection(&mut own);
     // The next protection must not open SSH to everybody.
     ssh.record_clients(&mut own);
-    (ssh.ports.is_empty() || ssh.is_restricted() || own.spec != Default::default()).then_some(own)
+
+    let was_protected = !ssh.ports.is_empty();
+    let has_settings = own.spec != Default::default();
+    (!was_protected || ssh.is_restricted() || has_settings).then_some(own)
 }
 
 fn annotate(own: &mut FelixConfiguration, key: &str, list: String) {
@@ -334,12 +341,18 @@ fn annotate(own: &mut FelixConfiguration, key: &str, list: String) {
 
 /// Removes the annotations of `protect`, and the lists of failsafe ports that it has added.
 fn remove_protection(own: &mut FelixConfiguration) {
-    let [added, ..] = [ADDED, SSH_PORTS, SSH_FROM, SSH_ON]
-        .map(|key| own.metadata.annotations.remove(key).unwrap_or_default());
-    let [inbound, outbound] = FAILSAFE_SETTINGS.map(|setting| added.split(',').any(|added| added == setting));
-    own.spec.failsafe_inbound_host_ports.take_if(|_| inbound);
+    let added = own.metadata.annotations.remove(ADDED).unwrap_or_default();
+    for key in [SSH_PORTS, SSH_FROM, SSH_ON] {
+        own.metadata.annotations.remove(key);
+    }
+
+    let [added_inbound, added_outbound] =
+        FAILSAFE_SETTINGS.map(|setting| added.split(',').any(|name| name == setting));
+    if added_inbound {
+        own.spec.failsafe_inbound_host_ports = None;
+    }
     // The outbound list is removed only if it is unchanged. Replacing an edited one could open the DNS that a VPN kill switch has closed.
-    own.spec.failsafe_outbound_host_ports.take_if(|ports| outbound && *ports == [OUTGOING_DNS]);
+    own.spec.failsafe_outbound_host_ports.take_if(|ports| added_outbound && *ports == [OUTGOING_DNS]);
 }
 
 #[cfg(test)]

@@ -34,6 +34,8 @@ pub fn canonical(text: &str) -> String {
 pub fn check(text: &str) -> Result<(), String> {
     let pattern = canonical(text);
     let name = pattern.strip_prefix(WILDCARD).unwrap_or(&pattern);
+    let last_label = name.rsplit('.').next().unwrap_or_default();
+
     let why = if !name.is_ascii() {
         "has letters outside of ASCII; write the form with xn--, which the command idn2 prints"
     } else if name.contains('*') {
@@ -48,11 +50,7 @@ pub fn check(text: &str) -> Result<(), String> {
         "must be labels of 1 to 63 letters, digits, - and _, with dots between them and 253 characters at most"
     } else if !pattern.contains('.') {
         "must be a complete name, as in deb.example.org; the search domains of a host do not apply"
-    } else if name
-        .rsplit('.')
-        .next()
-        .is_some_and(|last| last.starts_with(|first: char| first.is_ascii_digit()))
-    {
+    } else if last_label.starts_with(|first: char| first.is_ascii_digit()) {
         "has a last label that begins with a digit, which no name has"
     } else {
         return Ok(());

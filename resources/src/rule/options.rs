@@ -103,7 +103,9 @@ impl RuleOptions {
     /// The metadata of a rule with these options.
     pub fn metadata(self) -> Option<RuleMetadata> {
         let mut annotations = Labels::new();
-        annotations.extend(self.rejects.then(|| (REJECT.to_owned(), "true".to_owned())));
+        if self.rejects {
+            annotations.insert(REJECT.to_owned(), "true".to_owned());
+        }
         annotations.extend(self.limit.map(|limit| (LIMIT.to_owned(), limit.to_string())));
         annotations.extend(self.expires.map(|time| (EXPIRES.to_owned(), time.to_string())));
         if self.past_docker {
@@ -166,10 +168,10 @@ impl FromStr for Limit {
 impl fmt::Display for Limit {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut units = [(3_600, 'h'), (60, 'm')].into_iter();
-        let (seconds, unit) =
+        let (unit_seconds, unit) =
             units.find(|(seconds, _)| self.seconds.is_multiple_of(*seconds)).unwrap_or((1, 's'));
         let source = if self.per_64 { PER_64 } else { "" };
-        write!(formatter, "{}/{}{unit}{source}", self.connections, self.seconds / seconds)
+        write!(formatter, "{}/{}{unit}{source}", self.connections, self.seconds / unit_seconds)
     }
 }
 

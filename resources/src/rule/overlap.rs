@@ -74,7 +74,7 @@ impl<'a> Conditions<'a> {
             metadata: _,
         } = self.rule;
         let is_icmp = protocol.is_none_or(|protocol| protocol.is_icmp() || protocol.is_icmp_v6());
-        let whole = if self.protocol.is_some() && self.protocol == number(*not_protocol) {
+        let reason = if self.protocol.is_some() && self.protocol == number(*not_protocol) {
             "notProtocol excludes its protocol"
         } else if not_icmp.is_some() && !is_icmp {
             "notICMP matches only ICMP packets"
@@ -86,7 +86,7 @@ impl<'a> Conditions<'a> {
             let mut ends = ["source", "destination"].into_iter().zip(&self.ends);
             return ends.find_map(|(side, end)| Some(format!("{side}.{}", end.contradiction()?)));
         };
-        Some(whole.to_owned())
+        Some(reason.to_owned())
     }
 
     /// Whether the rule matches the same packets before and after NAT.
@@ -135,14 +135,14 @@ impl Comparer {
             http,
             metadata: _,
         } = wide.rule;
-        let keeps_protocol = |excluded| {
+        let narrow_excludes = |excluded| {
             number(narrow.rule.not_protocol) == Some(excluded) || differ(Some(excluded), narrow.protocol)
         };
         self.charge(wide, narrow)
             && (wide.rule.is_before_nat() == narrow.rule.is_before_nat() || wide.has_any_destination())
             && wide.protocol.is_none_or(|protocol| narrow.protocol == Some(protocol))
             && wide.version.is_none_or(|version| narrow.version == Some(version))
-            && number(*not_protocol).is_none_or(keeps_protocol)
+            && number(*not_protocol).is_none_or(narrow_excludes)
             && icmp_covers(*icmp, narrow.rule.icmp)
             && (not_icmp.is_none() || *not_icmp == narrow.rule.not_icmp)
             && (http.is_none() || *http == narrow.rule.http)
@@ -151,6 +151,7 @@ impl Comparer {
 
     /// Whether a packet can match both rules.
     pub fn overlap(&self, a: &Conditions<'_>, b: &Conditions<'_>) -> bool {
+        // Whether the negated protocol and the ICMP conditions of `a` are certain to leave some packets of `b`.
         let admits = |a: &Conditions<'_>, b: &Conditions<'_>| {
             // `Conditions` has the parsed protocol, version and ends.
             let Rule {
@@ -259,6 +260,8 @@ impl End<'_> {
             (!b.nets.is_empty() && nets_contain(&a.not_nets, &b.nets))
                 || (!b.entity.ports.is_empty() && ports_contain(&a.entity.not_ports, &b.entity.ports))
         };
+
+        // The addresses that `a` selects are not known. They surely overlap only with the same selectors, or with all addresses.
         let is_unknown = |a: &End<'_>, b: &End<'_>| {
             a.selects()
                 && if b.selects() { !a.selects_like(b) } else { !b.nets.is_empty() && !b.has_all_nets() }
@@ -342,7 +345,7 @@ fn version_of_nets(ends: &[End<'_>]) -> Option<u8> {
 
 /// Whether both values exist and are not equal.
 fn differ(a: Option<u8>, b: Option<u8>) -> bool {
-    a.zip(b).is_some_and(|(a, b)| a != b)
+    a.is_some() && b.is_some() && a != b
 }
 
 fn icmp_covers(wide: Option<Icmp>, narrow: Option<Icmp>) -> bool {

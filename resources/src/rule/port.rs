@@ -82,8 +82,8 @@ impl Port {
             return Err(malformed("invalid name for named port: write a list such as [80, 443], and the protocol in its own field".to_owned()));
         }
 
-        let legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-');
-        if text.is_empty() || text.len() > PORT_NAME_MAX || !text.bytes().all(legal) {
+        let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-');
+        if text.is_empty() || text.len() > PORT_NAME_MAX || !text.bytes().all(is_legal) {
             return Err(malformed(format!(
                 "invalid name for named port: use 1 to {PORT_NAME_MAX} letters, digits, '_', '.' or '-'"
             )));
@@ -106,8 +106,8 @@ impl Port {
 
 /// Parses a text of digits. `None` for other texts, and an error if the number is no port.
 fn number(text: &str) -> Option<Result<u16, ValueError>> {
-    let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    digits.then(|| text.parse::<u16>().map_err(|_| out_of_range()))
+    let has_only_digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    has_only_digits.then(|| text.parse::<u16>().map_err(|_| out_of_range()))
 }
 
 fn malformed(reason: String) -> ValueError {

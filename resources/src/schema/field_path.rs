@@ -123,7 +123,9 @@ fn collect_paths(tree: &Map<String, Value>, path: &mut FieldPath, paths: &mut BT
         path.0.push(step);
         match members.as_object().filter(|members| !members.is_empty()) {
             Some(members) => collect_paths(members, path, paths),
-            None => drop(paths.insert(path.clone())),
+            None => {
+                paths.insert(path.clone());
+            }
         }
         path.0.pop();
     }
@@ -164,14 +166,18 @@ fn collect(shape: &Shape, value: &Value, path: &mut FieldPath, leaves: &mut Leav
             }
         }
         (_, Value::Null) => {}
-        _ => drop(leaves.insert(path.clone(), value.clone())),
+        _ => {
+            leaves.insert(path.clone(), value.clone());
+        }
     }
 }
 
 /// Sets fields, and adds items to sets.
 pub(crate) fn set(object: &mut Value, leaves: &Leaves) {
     let mut known = KnownItems::new();
-    leaves.iter().for_each(|(path, value)| set_one(object, path, value, &mut known));
+    for (path, value) in leaves {
+        set_one(object, path, value, &mut known);
+    }
 }
 
 /// The items that each set has already, as JSON. It avoids a linear search, which would be too slow for a large network set.
@@ -194,12 +200,11 @@ fn set_one<'a>(object: &mut Value, path: &'a FieldPath, value: &Value, known: &m
                 if !at.is_array() {
                     *at = Value::Array(Vec::new());
                 }
-                if let Some(items) = at.as_array_mut()
-                    && known
-                        .entry(&path.0[..index])
-                        .or_insert_with(|| items.iter().map(Value::to_string).collect())
-                        .insert(text.clone())
-                {
+                let Some(items) = at.as_array_mut() else { return };
+                let present = known
+                    .entry(&path.0[..index])
+                    .or_insert_with(|| items.iter().map(Value::to_string).collect());
+                if present.insert(text.clone()) {
                     items.push(value.clone());
                 }
                 return;
@@ -210,17 +215,22 @@ fn set_one<'a>(object: &mut Value, path: &'a FieldPath, value: &Value, known: &m
 
 /// Removes fields and items, and the objects and lists that are empty then. Each set is read once, if the paths are sorted.
 pub(crate) fn remove(object: &mut Value, paths: &[&FieldPath]) {
-    let is_same_set =
-        |a: &&FieldPath, b: &&FieldPath| a.item().zip(b.item()).is_some_and(|(a, b)| a.0 == b.0);
+    let is_same_set = |a: &&FieldPath, b: &&FieldPath| match (a.item(), b.item()) {
+        (Some((set_of_a, _)), Some((set_of_b, _))) => set_of_a == set_of_b,
+        _ => false,
+    };
     for group in paths.chunk_by(is_same_set) {
         let items = group.iter().filter_map(|path| Some(path.item()?.1)).collect();
         remove_steps(object, &group[0].0, &items);
     }
 }
 
+/// Removes the field at the end of `steps`. If they end in an item of a set, it removes all items in `removed` from that set.
 fn remove_steps(at: &mut Value, steps: &[Step], removed: &BTreeSet<&str>) {
     match (steps, at) {
-        ([Step::Field(name)], Value::Object(object)) => drop(object.remove(name)),
+        ([Step::Field(name)], Value::Object(object)) => {
+            object.remove(name);
+        }
         ([Step::Field(name), rest @ ..], Value::Object(object)) => {
             let Some(member) = object.get_mut(name) else { return };
             remove_steps(member, rest, removed);

@@ -214,6 +214,7 @@ struct Checker {
 
 impl Checker {
     fn check_object(&mut self, object: &mut Map<String, Value>, fields: Fields, path: &str) {
+        // Empty the object, and put each known field back under its correct name.
         for (given, mut value) in std::mem::replace(object, Map::with_capacity(object.len())) {
             let Some((name, shape)) = fields.find(&given, self.spelling) else {
                 self.findings.unknown.push(UnknownField::new(path, given, value));
@@ -237,6 +238,8 @@ impl Checker {
             self.check_or_replace(&mut value, shape, &at);
             object.insert(name.to_owned(), value);
         }
+
+        // A required field that is missing gets an error and a placeholder.
         for field in fields.known().filter(|field| field.is_required) {
             if object.contains_key(field.name) {
                 continue;

@@ -118,6 +118,7 @@ struct Ambiguous;
 
 /// The path in `new` of the object that has the path `parent` in `old`; `None` if `new` does not contain the object.
 fn new_parent(parent: &str, old: &Value, new: &Value) -> Result<Option<String>, Ambiguous> {
+    // `spec.ingress[2].source` is split into the list `spec.ingress`, the index `2` and the rest `.source`.
     let parent = match parent.split_once('[').and_then(|(list, rest)| Some((list, rest.split_once(']')?))) {
         None => Some(parent.to_owned()),
         Some((list, (index, rest))) => {
@@ -143,6 +144,8 @@ fn new_index(list: &str, index: &str, old: &Value, new: &Value) -> Result<Option
     if before.len() == after.len() {
         return Ok(before.iter().position(|position| *position == index).map(|nth| after[nth]));
     }
+
+    // The item counts as removed only if the client has added nothing that could be its changed form.
     let only_removed = after.is_empty() && new.iter().all(|item| old.contains(item));
     if only_removed { Ok(None) } else { Err(Ambiguous) }
 }

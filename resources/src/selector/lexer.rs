@@ -109,9 +109,12 @@ fn checked_label(label: &str) -> Result<String, String> {
 /// Reads an operator of one or two words.
 fn word_operator(rest: &str) -> Option<(Token, usize)> {
     WORD_OPERATORS.iter().find_map(|(first, second, token)| {
-        let after = skip_blanks_if(rest.strip_prefix(first)?, !second.is_empty()).strip_prefix(second)?;
-        let ends = !after.bytes().next().is_some_and(is_label_byte);
-        ends.then(|| (token.clone(), rest.len() - after.len()))
+        let mut after = rest.strip_prefix(first)?;
+        if !second.is_empty() {
+            after = skip_blanks(after).strip_prefix(second)?;
+        }
+        let is_whole_word = !after.bytes().next().is_some_and(is_label_byte);
+        is_whole_word.then(|| (token.clone(), rest.len() - after.len()))
     })
 }
 
@@ -146,10 +149,6 @@ fn is_label_byte(byte: u8) -> bool {
 /// Only spaces and tabs separate tokens. A line break is an error.
 fn skip_blanks(text: &str) -> &str {
     text.trim_start_matches([' ', '\t'])
-}
-
-fn skip_blanks_if(text: &str, skip: bool) -> &str {
-    if skip { skip_blanks(text) } else { text }
 }
 
 #[cfg(test)]

@@ -4,6 +4,8 @@
 //! removed. If it applies another value to a field of another program, that is a conflict. Lists are replaced as a whole, except for
 //! sets of texts, to which each program contributes items.
 //!
+//! A *leaf* is a part of an object that one program can own: a scalar, an item of a set, or any other list as a whole.
+//!
 //! Fields are tracked only in objects to which a client has applied something. So other writes cost nothing.
 
 use std::collections::BTreeSet;
@@ -127,6 +129,7 @@ pub fn update(old: &AnyResource, new: &AnyResource, writer: Writer<'_>) -> Vec<M
         .map(|(path, _)| path.clone())
         .collect();
 
+    // The writer takes the changed fields from their owners, and keeps those of its own earlier updates.
     let mut owners = owners_of(old, &old_leaves);
     for (entry, owned) in &mut owners {
         owned.retain(|path| new_leaves.contains_key(path) && !changed.contains(path));
@@ -160,7 +163,10 @@ fn assign(owners: &mut Owners, kind: Kind, writer: Writer<'_>, operation: &str, 
     match owners.iter_mut().find(is_own) {
         // The time changes only with the fields, so that an apply without a change writes nothing.
         Some((entry, _)) if entry.fields == FieldTree::new(&paths) => {}
-        Some((entry, owned)) => (entry.time, *owned) = (writer.time.to_owned(), paths),
+        Some((entry, owned)) => {
+            entry.time = writer.time.to_owned();
+            *owned = paths;
+        }
         None => owners.push((new_entry(kind, writer, operation), paths)),
     }
 }

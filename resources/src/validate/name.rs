@@ -62,9 +62,8 @@ pub fn endpoint(text: &str) -> Result<(), String> {
 
 /// `[a-zA-Z0-9]([-a-zA-Z0-9]*[a-zA-Z0-9])?`, for containers.
 pub fn container(text: &str) -> Result<(), String> {
-    let edge = |letter: Option<char>| letter.is_some_and(|letter| letter.is_ascii_alphanumeric());
-    let inside = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
-    if !inside || !edge(text.chars().next()) || !edge(text.chars().next_back()) {
+    let has_legal_bytes = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+    if !has_legal_bytes || !has_alphanumeric_ends(text) {
         return Err(
             "must consist of alphanumeric characters or '-', with an alphanumeric character at each end"
                 .to_owned(),
@@ -107,10 +106,11 @@ pub fn interface_pattern(pattern: &str) -> Result<(), String> {
 
 /// A port name, as in Kubernetes.
 pub fn port(text: &str) -> Result<(), String> {
-    let legal = text.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-');
-    let letter = text.bytes().any(|byte| byte.is_ascii_lowercase());
-    let dashes = text.starts_with('-') || text.ends_with('-') || text.contains("--");
-    if text.len() > PORT_NAME_BYTES_MAX || !legal || !letter || dashes {
+    let has_legal_bytes =
+        text.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-');
+    let has_letter = text.bytes().any(|byte| byte.is_ascii_lowercase());
+    let has_misplaced_dash = text.starts_with('-') || text.ends_with('-') || text.contains("--");
+    if text.len() > PORT_NAME_BYTES_MAX || !has_legal_bytes || !has_letter || has_misplaced_dash {
         return Err(format!(
             "must be a port name: 1 to {PORT_NAME_BYTES_MAX} lower case letters, digits or '-', at least one letter, no \
              '-' at an end or next to another"
@@ -142,8 +142,7 @@ pub fn label_value(text: &str) -> Result<(), String> {
 /// Up to 63 letters, digits, `_`, `.` and `-`, with a letter or digit at both ends.
 fn qualified(what: &str, text: &str) -> Result<(), String> {
     within(what, text, LABEL_BYTES_MAX)?;
-    let edge = |letter: Option<char>| letter.is_some_and(|letter| letter.is_ascii_alphanumeric());
-    if !text.bytes().all(is_qualified_byte) || !edge(text.chars().next()) || !edge(text.chars().next_back()) {
+    if !text.bytes().all(is_qualified_byte) || !has_alphanumeric_ends(text) {
         return Err(format!(
             "{what} must consist of alphanumeric characters, '-', '_' or '.', with an alphanumeric character at each end"
         ));
@@ -161,6 +160,11 @@ fn within(what: &str, text: &str, limit: usize) -> Result<(), String> {
 fn is_dns_label(text: &str) -> bool {
     let legal = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     !text.is_empty() && text.bytes().all(legal) && !text.starts_with('-') && !text.ends_with('-')
+}
+
+fn has_alphanumeric_ends(text: &str) -> bool {
+    let is_alphanumeric = |letter: char| letter.is_ascii_alphanumeric();
+    text.starts_with(is_alphanumeric) && text.ends_with(is_alphanumeric)
 }
 
 fn is_qualified_byte(byte: u8) -> bool {

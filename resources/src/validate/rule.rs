@@ -47,8 +47,8 @@ pub(crate) fn refuse_hyphen_ranges(checker: &mut Checker, path: &str, rules: &[R
                 let text = port.to_string();
                 if port.is_named() && is_range(&text) {
                     let (min, max) = text.split_once('-').unwrap_or_default();
-                    let [min, max] = [(min, "1"), (max, "65535")]
-                        .map(|(end, open)| if end.is_empty() { open } else { end });
+                    let min = if min.is_empty() { "1" } else { min };
+                    let max = if max.is_empty() { "65535" } else { max };
                     let reason = format!("a range is written with a colon: {min}:{max}");
                     checker.invalid(&format!("{path}[{index}].{field}"), text, reason);
                 }
@@ -83,7 +83,7 @@ fn check(checker: &mut Checker, path: &str, rule: &Rule) {
         checker.at_most(&path, entity.interfaces.len(), interface::PATTERNS_MAX, "use a prefix such as wg*");
         checker.unique_texts(&path, &entity.interfaces, super::name::interface_pattern);
     }
-    let has_ports = !(destination.ports.is_empty() && destination.not_ports.is_empty());
+    let has_ports = !destination.ports.is_empty() || !destination.not_ports.is_empty();
     if destination.services.is_some() && has_ports {
         let reason = "ports and notPorts cannot be specified with services";
         checker.forbidden(&format!("{path}.destination.services"), reason);
@@ -264,8 +264,8 @@ fn check_ports(checker: &mut Checker, path: &str, entity: &EntityRule, protocol:
             Some(_) => continue,
         };
         // Without a protocol, a port name means the ports with this name of all protocols.
-        let wrong = |port: &Port| protocol.is_some() || !port.is_named();
-        if let Some((index, port)) = ports.iter().enumerate().find(|(_, port)| wrong(port)) {
+        let is_wrong = |port: &Port| protocol.is_some() || !port.is_named();
+        if let Some((index, port)) = ports.iter().enumerate().find(|(_, port)| is_wrong(port)) {
             checker.invalid(&format!("{path}[{index}]"), json!(port), reason);
         }
     }
@@ -291,8 +291,8 @@ fn check_services(checker: &mut Checker, path: &str, entity: &EntityRule) {
     if services.name.is_empty() {
         checker.required(&path, "services must specify a service name");
     }
-    let has_selector = !(selector.is_empty() && not_selector.is_empty());
-    let has_nets = !(nets.is_empty() && not_nets.is_empty());
+    let has_selector = !selector.is_empty() || !not_selector.is_empty();
+    let has_nets = !nets.is_empty() || !not_nets.is_empty();
     for (is_set, other) in [
         (!namespace_selector.is_empty(), "NamespaceSelector"),
         (service_accounts.is_some(), "ServiceAccounts"),

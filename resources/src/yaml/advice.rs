@@ -19,21 +19,24 @@ pub(super) fn explain(error: &ScanError, lines: [&str; 3]) -> (usize, String) {
         }
         _ => None,
     };
-    let found = [(number, own)]
-        .into_iter()
-        .chain(neighbour)
-        .find_map(|(number, line)| Some((number, foreign_text(line)?)));
-    found.unwrap_or_else(|| (number, explain_value(error, own)))
+
+    for (suspect_number, suspect) in [(number, own)].into_iter().chain(neighbour) {
+        if let Some(advice) = foreign_text(suspect) {
+            return (suspect_number, advice);
+        }
+    }
+    (number, explain_value(error, own))
 }
 
 /// Names what an editor or another format has left in a line.
 fn foreign_text(line: &str) -> Option<String> {
     let content = line.trim_start_matches([' ', '\t']);
+    let indentation = &line[..line.len() - content.len()];
     let advice = if content.starts_with("```") {
         "this line is from Markdown; remove it"
     } else if content.starts_with("//") || content.starts_with("/*") {
         "a comment begins with #"
-    } else if line[..line.len() - content.len()].contains('\t') && !content.starts_with(['"', '}', ']']) {
+    } else if indentation.contains('\t') && !content.starts_with(['"', '}', ']']) {
         "the indentation has a tab: YAML allows only spaces"
     } else {
         return lookalike(content.split('#').next().unwrap_or(content));

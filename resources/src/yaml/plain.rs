@@ -42,8 +42,11 @@ pub fn number(text: &str) -> Option<Number> {
 
     // Underscores may separate groups of digits, as in `1_000`.
     let is_group = |group: &str| !group.is_empty() && group.chars().all(|digit| digit.is_digit(radix));
-    let whole =
-        digits.split('_').all(is_group).then(|| i128::from_str_radix(&digits.replace('_', ""), radix));
-    let whole = whole.and_then(Result::ok).map(|whole| if text.starts_with('-') { -whole } else { whole });
-    whole.and_then(Number::from_i128).or_else(|| Number::from_f64(text.parse().ok()?))
+    if digits.split('_').all(is_group)
+        && let Ok(magnitude) = i128::from_str_radix(&digits.replace('_', ""), radix)
+        && let Some(integer) = Number::from_i128(if text.starts_with('-') { -magnitude } else { magnitude })
+    {
+        return Some(integer);
+    }
+    Number::from_f64(text.parse().ok()?)
 }

@@ -237,10 +237,11 @@ impl<'a> Reader<'a> {
     /// Refuses an anchor that was meant as text: `&&`, or `&word` without a value.
     fn check_anchor(&mut self, event: &Event<'a>, span: Span, key: &str) -> Result<(), YamlError> {
         let (Event::Anchor(_, name), anchor) = self.next()? else { return Ok(()) };
-        match (self.is_omitted(event, span) || name.starts_with('&')) && self.tags == Tags::Standard {
-            true => Err(self.misread("an anchor", anchor.start, key)),
-            false => Ok(()),
+        let is_meant_as_text = self.is_omitted(event, span) || name.starts_with('&');
+        if is_meant_as_text && self.tags == Tags::Standard {
+            return Err(self.misread("an anchor", anchor.start, key));
         }
+        Ok(())
     }
 
     /// Whether the event is an omitted value, as after `key:`. The parser reports one as a `~` that is not in the text.
@@ -386,17 +387,27 @@ struct Size {
     levels: usize,
 }
 
+impl Size {
+    fn add_child(&mut self, child: &Node) {
+        let child = measure(child);
+        self.bytes += child.bytes;
+        self.levels = self.levels.max(child.levels + 1);
+    }
+}
+
 fn measure(node: &Node) -> Size {
     let mut size = Size { bytes: size_of::<Node>() + node.text().map_or(0, str::len), levels: 0 };
-    let mut add = |key_bytes: usize, inner: &Node| {
-        let inner = measure(inner);
-        size.bytes += key_bytes + inner.bytes;
-        size.levels = size.levels.max(inner.levels + 1);
-    };
     match &node.tree {
-        Tree::List(items) => items.iter().for_each(|item| add(0, item)),
+        Tree::List(items) => {
+            for item in items {
+                size.add_child(item);
+            }
+        }
         Tree::Map(members) => {
-            members.iter().for_each(|(key, value)| add(size_of::<String>() + key.len(), value))
+            for (key, value) in members {
+                size.bytes += size_of::<String>() + key.len();
+                size.add_child(value);
+            }
         }
         _ => {}
     }

@@ -57,16 +57,16 @@ fn is_number(text: &str) -> bool {
             return !rest.is_empty() && rest.chars().all(|digit| digit.is_digit(radix));
         }
     }
-    let begins = digits.trim_start_matches('.').starts_with(|first: char| first.is_ascii_digit());
-    begins && (is_base_60(&digits) || digits.parse::<f64>().is_ok())
+    let begins_with_digit = digits.trim_start_matches('.').starts_with(|first: char| first.is_ascii_digit());
+    begins_with_digit && (is_base_60(&digits) || digits.parse::<f64>().is_ok())
 }
 
 /// A number such as `1:30`, which is 90 in YAML 1.1. `80:90` is text, because 90 is not a digit in base 60.
 fn is_base_60(text: &str) -> bool {
     let (whole, _fraction) = text.split_once('.').unwrap_or((text, ""));
     let Some((first, rest)) = whole.split_once(':') else { return false };
-    let digit = |part: &str| part.len() <= 2 && part.parse::<u8>().is_ok_and(|value| value < 60);
-    first.bytes().all(|byte| byte.is_ascii_digit()) && rest.split(':').all(digit)
+    let is_digit = |part: &str| part.len() <= 2 && part.parse::<u8>().is_ok_and(|value| value < 60);
+    first.bytes().all(|byte| byte.is_ascii_digit()) && rest.split(':').all(is_digit)
 }
 
 /// A date such as `2026-01-02`, with or without a time.
@@ -83,14 +83,14 @@ fn has_special_meaning(text: &str) -> bool {
     let mut letters = text.chars();
     let first = letters.next().unwrap_or_default();
     let second = letters.next();
-    let indicator = match first {
+    let begins_with_indicator = match first {
         '#' | ',' | '[' | ']' | '{' | '}' | '&' | '*' | '!' | '|' | '>' | '\'' | '"' | '%' | '@' | '`' => {
             true
         }
         '-' | '?' | ':' => second.is_none_or(|second| second == ' '),
         _ => false,
     };
-    indicator
+    begins_with_indicator
         || text.starts_with([' '])
         || text.ends_with([' ', ':'])
         || text.starts_with("---")
