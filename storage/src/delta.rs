@@ -51,12 +51,16 @@ impl Delta {
             let (start, from) = (at - back, from - back);
             let length = common_prefix(&value[start..], &base[from..]);
 
-            pieces.extend((done < start).then(|| Piece::New(value[done..start].to_vec())));
+            if done < start {
+                pieces.push(Piece::New(value[done..start].to_vec()));
+            }
             pieces.push(Piece::Copy { from: from as u32, length: length as u32 });
             (done, at) = (start + length, start + length);
         }
 
-        pieces.extend((done < value.len()).then(|| Piece::New(value[done..].to_vec())));
+        if done < value.len() {
+            pieces.push(Piece::New(value[done..].to_vec()));
+        }
         Some(Delta(pieces)).filter(|delta| delta.bytes() <= value.len() / 2)
     }
 
@@ -154,12 +158,14 @@ impl Rebuild {
     /// Continues with the delta that has produced the last base. Its new bytes are filled in, and its copied pieces stay missing. Returns
     /// false if that base is too short.
     pub fn through(&mut self, delta: &Delta) -> bool {
+        // The offset in the last base at which each piece ends.
         let end_of = |end: &mut usize, piece: &Piece| {
             *end = end.saturating_add(piece.length());
             Some(*end)
         };
         let ends: Vec<usize> = delta.0.iter().scan(0, end_of).collect();
 
+        // A missing part can span several pieces. Each step takes what one piece has of it.
         for Missing { mut to, mut from, mut length } in std::mem::take(&mut self.missing) {
             while length > 0 {
                 let number = ends.partition_point(|end| *end <= from);
@@ -170,8 +176,8 @@ impl Rebuild {
                     Piece::New(bytes) => {
                         self.value[to..][..taken].copy_from_slice(&bytes[skipped..][..taken])
                     }
-                    Piece::Copy { from, .. } => {
-                        self.missing.push(Missing { to, from: *from as usize + skipped, length: taken });
+                    Piece::Copy { from: source, .. } => {
+                        self.missing.push(Missing { to, from: *source as usize + skipped, length: taken });
                     }
                 }
                 (to, from, length) = (to + taken, from + taken, length - taken);

@@ -93,7 +93,9 @@ impl Reader {
 
     /// Lists the records under several prefixes, all at the same revision.
     pub fn list_several(&self, prefixes: &[Key]) -> Result<(Revision, Vec<Record>), Fatal> {
-        self.list_again(prefixes, |_| true, |_| None)
+        let all_keys = |_: &Key| true;
+        let no_earlier_record = |_: &Key| None;
+        self.list_again(prefixes, all_keys, no_earlier_record)
     }
 
     /// Lists the wanted keys under several prefixes. `earlier` returns the record of a key from the caller's last list, which saves a read
@@ -114,11 +116,16 @@ impl Reader {
             (core.state.revision, entries, core.db.clone(), core.pin())
         };
 
-        let read =
-            |(key, entry): &(Key, IndexEntry)| match entry.value.is_none().then(|| earlier(key)).flatten() {
-                Some(record) if record.mod_revision == entry.counters.at.revision => Ok(record.clone()),
-                _ => read_current(&db, key, entry),
-            };
+        let read = |(key, entry): &(Key, IndexEntry)| {
+            let is_only_on_disk = entry.value.is_none();
+            if is_only_on_disk
+                && let Some(record) = earlier(key)
+                && record.mod_revision == entry.counters.at.revision
+            {
+                return Ok(record.clone());
+            }
+            read_current(&db, key, entry)
+        };
         Ok((revision, entries.iter().map(read).collect::<Result<_, _>>()?))
     }
 

@@ -124,7 +124,8 @@ impl Store {
         let mut rows = applied_batch.finish();
         rows.extend(removal);
         let Batch { state, writes, changes, superseded, sizes, .. } = applied_batch;
-        self.shared.commit(&core.db, &rows, !purge.is_empty())?;
+        let purges = !purge.is_empty();
+        self.shared.commit(&core.db, &rows, purges)?;
         drop(core);
 
         // Nothing can fail from here on. Readers see the batch before watchers are notified.
@@ -144,7 +145,9 @@ impl Store {
                     None => core.index.remove(&key),
                 }
             }
-            sizes.into_iter().for_each(|(revision, bytes)| core.sizes.add(revision, bytes));
+            for (revision, bytes) in sizes {
+                core.sizes.add(revision, bytes);
+            }
             core.sizes.compact(state.first_retained());
             core.state = state;
             // A reader that sees the new revision must find its changes, or it would search the whole index for them.
@@ -169,8 +172,9 @@ impl Store {
         core.db.failure()?;
         let compacted = core.state.compacted;
         let purge = self.purge_queue.take(compacted, core.pins.purge_limits(), PURGE_IDLE_MAX);
-        if !purge.is_empty() {
-            self.shared.commit(&core.db, &purge_rows(&core.db, &purge)?, true)?;
+        let purges = !purge.is_empty();
+        if purges {
+            self.shared.commit(&core.db, &purge_rows(&core.db, &purge)?, purges)?;
         }
         core.db.request_flush();
         core.db.rewrite_if_due(|| core.index.bytes + core.sizes.since(Revision::ZERO));
@@ -182,6 +186,7 @@ impl Store {
         let reader = self.reader();
         let is_short_lived = self.options.is_short_lived;
 
+        // Whether the key has no record, or a short-lived one.
         let replaces_no_other = |key: &Key| {
             reader.get(key).is_ok_and(|stored| stored.is_none_or(|stored| is_short_lived(key, &stored.value)))
         };

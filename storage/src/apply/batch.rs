@@ -3,6 +3,9 @@
 //! The result depends only on the state, the log index and the command. There is no clock, no randomness and no
 //! configuration, and all maps are ordered. So the same log produces the same store on every member. A batch reads the
 //! store but does not write to it; `Store::apply` commits the result.
+//!
+//! A *record* is a key with its value. An *entry* stores the change of one key in one revision, and `sub` is its position in that revision.
+//! It has a whole value, a deletion, or a *delta* from the previous value. The deltas since the last whole value are the key's *chain*.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -107,6 +110,7 @@ impl<'a> Batch<'a> {
     /// Applies the command of the next log entry. Raft's own entries have no command.
     pub(crate) fn apply(&mut self, index: u64, command: Option<&Command>) -> Result<Outcome, Fatal> {
         let applied = self.state.applied;
+        // The indices must have no gap. Only the first entry of an empty store may have any index.
         if index <= applied || (applied != 0 && index != applied + 1) {
             return Err(self.db.fail(Fatal::Order { applied, index }));
         }
@@ -311,12 +315,14 @@ impl<'a> Batch<'a> {
         self.state.history_hash = history_hash;
         self.state.revision = revision;
 
+        // Record how much the history grows.
         let mut bytes = head.bytes();
         for (sub, (event, entry)) in (0..).zip(events.iter().zip(&entries)) {
             bytes += entry.overhead_bytes() + self.supersede(event, entry, sub);
         }
         self.sizes.push((revision, saturated(bytes)));
 
+        // Update the fingerprint of the current records.
         for (key, after) in writes {
             if let Some(before) = self.counters(&key) {
                 self.state.records.remove(&key, &before);
@@ -333,7 +339,7 @@ impl<'a> Batch<'a> {
     /// has become history. A delta supersedes nothing, because it still needs its base.
     fn supersede(&mut self, event: &Event, entry: &Entry<'_>, sub: u32) -> usize {
         let Event { revision, key, before, .. } = event;
-        let Some((replaced, record)) = entry.before.zip(before.as_ref()) else { return 0 };
+        let (Some(replaced), Some(record)) = (entry.before, before) else { return 0 };
         if let Mutation::Delta { .. } = entry.mutation {
             self.chains.extend(key, replaced);
 
@@ -412,18 +418,21 @@ impl Draft {
             None => (self.revision, 1),
         };
 
-        let chained = before.as_ref().zip(delta).map(|(before, delta)| {
-            let delta = codec::encode(Kind::Delta, delta);
-            (before.footprint.with_delta(value.len(), delta.len()), Some(delta))
-        });
-        let (footprint, delta) = chained
-            .filter(|(footprint, _)| !footprint.is_chain_too_long())
-            .unwrap_or((Footprint::whole(value.len()), None));
+        let mut footprint = Footprint::whole(value.len());
+        let mut stored_delta = None;
+        if let (Some(before), Some(delta)) = (&before, delta) {
+            let encoded = codec::encode(Kind::Delta, delta);
+            let chained = before.footprint.with_delta(value.len(), encoded.len());
+            if !chained.is_chain_too_long() {
+                footprint = chained;
+                stored_delta = Some(encoded);
+            }
+        }
 
         let (key, value, mod_revision) = (key.clone(), value.into(), self.revision);
         let record = Record { key, value, create_revision, mod_revision, version };
         let after = Current { record: record.clone(), at: self.next_location(), footprint };
-        self.write(&record.key, before, Some(after), delta);
+        self.write(&record.key, before, Some(after), stored_delta);
         Reply::Put { record, changed: true }
     }
 

@@ -221,8 +221,10 @@ fn check_operations(
 
 fn check_written_once(ops: &[Operation<'_>]) -> Result<(), String> {
     let mut written = BTreeSet::new();
-    match ops.iter().filter(|op| op.writes).find(|op| !written.insert(op.key)) {
-        Some(op) => Err(format!("key {} is written twice in one transaction", op.key)),
-        None => Ok(()),
+    for op in ops.iter().filter(|op| op.writes) {
+        if !written.insert(op.key) {
+            return Err(format!("key {} is written twice in one transaction", op.key));
+        }
     }
+    Ok(())
 }

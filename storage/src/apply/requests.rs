@@ -121,6 +121,8 @@ impl Requests {
         if self.open_bytes >= OPEN_PACK_BYTES {
             self.close_pack();
         }
+
+        // After the commit, the closed packs can be read from the database, so only the open one stays in memory.
         self.recent.drain(..self.closed);
         (self.closed, self.packed) = (0, self.recent.len());
         rows
@@ -287,6 +289,7 @@ fn restore_put_values(replies: &mut [Reply], ops: &[Op]) {
     }
 }
 
+/// The key prefix of the rows of the pack that begins with this log entry.
 fn prefix(first: u64) -> Vec<u8> {
     [REQUESTS_KEY, &first.to_be_bytes()].concat()
 }

@@ -72,8 +72,11 @@ impl Db {
         self.failure()?;
         // A row leaves the buffer only after it is in sled.
         let buffered = self.writer.read_buffer(|buffer| buffer.get(tree, key).cloned());
-        let stored = || Ok(self.sled.tree(tree).get(key)?.map(|row| decompress(tree, row)));
-        buffered.map_or_else(|| self.sled.call(stored), Ok)
+        match buffered {
+            // A buffered `None` is a deletion.
+            Some(row) => Ok(row),
+            None => self.sled.call(|| Ok(self.sled.tree(tree).get(key)?.map(|row| decompress(tree, row)))),
+        }
     }
 
     /// Reads a blob from all of its rows. `None` if its first row does not exist.
@@ -108,11 +111,11 @@ impl Db {
         let mut untouched_bytes = 0;
         loop {
             let stored = self.sled.call(|| rows.next().transpose())?;
-            let before =
+            let precedes_stored =
                 |key: &Vec<u8>| stored.as_ref().is_none_or(|(next, _)| key.as_slice() < next.as_ref());
 
             // First come the buffered rows that sort before the next row of sled. A value of `None` is a deletion.
-            while let Some((key, value)) = buffered.next_if(|(key, _)| before(key)) {
+            while let Some((key, value)) = buffered.next_if(|(key, _)| precedes_stored(key)) {
                 if let Some(value) = value
                     && !each(&key, &value)?
                 {
@@ -175,6 +178,7 @@ impl Db {
     /// Starts a [`rewrite`] in the background if the file is much larger than the keys and values, with their history.
     pub(crate) fn rewrite_if_due(&self, data_bytes: impl FnOnce() -> u64) {
         let file_bytes = self.sled.file_bytes();
+        // The first comparison avoids measuring the data of a small file.
         if file_bytes > rewrite::threshold(0) && file_bytes > rewrite::threshold(data_bytes()) {
             self.writer.request_rewrite(file_bytes);
         }

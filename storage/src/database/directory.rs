@@ -108,10 +108,10 @@ impl Directory {
     pub(crate) fn make_current(&self, database: &Path) -> io::Result<()> {
         let name = database.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let current = self.path.join("CURRENT");
-        if fs::read_to_string(&current).is_ok_and(|named| named.trim_end() == name) {
-            return self.remove_other_databases(database);
+        let is_named_already = fs::read_to_string(&current).is_ok_and(|named| named.trim_end() == name);
+        if !is_named_already {
+            write_atomically::<io::Error>(&current, |out| writeln!(out, "{name}"))?;
         }
-        write_atomically::<io::Error>(&current, |out| writeln!(out, "{name}"))?;
         self.remove_other_databases(database)
     }
 

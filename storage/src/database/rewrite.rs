@@ -58,6 +58,7 @@ pub(super) fn remove_copy(database: &Path) -> Result<(), Fatal> {
     }
 }
 
+/// Builds the copy, makes it durable, and puts it in the place of the old database. Returns false if `may_continue` has ended it.
 fn copy_and_exchange(old: &SledGuard, may_continue: &dyn Fn() -> bool) -> Result<bool, Fatal> {
     let path = copy_path(old.path());
     let new = SledGuard::open(&path)?;
@@ -80,6 +81,7 @@ fn copy_and_exchange(old: &SledGuard, may_continue: &dyn Fn() -> bool) -> Result
     synced.map(|()| true)
 }
 
+/// Copies all rows of one tree. Returns false if `may_continue` has ended it.
 fn copy_tree(
     old: &SledGuard,
     new: &SledGuard,

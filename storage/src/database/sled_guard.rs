@@ -71,7 +71,7 @@ impl SledGuard {
             .segment_size(SEGMENT_BYTES)
             .mode(sled::Mode::LowSpace);
         let (sled, trees) = catch(path, || {
-            let sled = open_unlocked(&config)?;
+            let sled = open_when_unlocked(&config)?;
             let trees = [sled.open_tree("meta")?, sled.open_tree("rev")?, sled.open_tree("sm")?];
             Ok((sled, trees))
         })?;
@@ -203,7 +203,7 @@ fn remove_unfinished_snapshots(path: &Path) -> io::Result<()> {
 
 /// Opens sled, and waits for sled's own lock if necessary. No other process has it, because this process holds `LOCK`. But
 /// a database that this process just closed releases it a moment later, on another thread.
-fn open_unlocked(config: &sled::Config) -> sled::Result<sled::Db> {
+fn open_when_unlocked(config: &sled::Config) -> sled::Result<sled::Db> {
     for _ in 0..LOCK_ATTEMPTS {
         match config.open() {
             Err(error) if is_locked(&error) => std::thread::sleep(LOCK_PAUSE),

@@ -111,7 +111,8 @@ impl Writer {
         };
         self.shared.changed.notify_all();
         let is_pending = |state: &State| state.written < added || state.rewrite == Rewrite::Due;
-        self.shared.wait_while(|state| is_pending(state) && !state.stopped).waiting -= 1;
+        let mut state = self.shared.wait_while(|state| is_pending(state) && !state.stopped);
+        state.waiting -= 1;
     }
 
     /// Reads the buffer. A row that has left the buffer is in sled.
@@ -152,11 +153,14 @@ impl Shared {
 
     fn rewrite(&self, sled: &SledGuard) {
         let before = sled.file_bytes();
-        let result = rewrite::run(sled, &|| {
+        let may_continue = || {
             let state = self.lock();
             !state.buffer.is_full() && state.waiting == 0 && !state.stopped
-        });
-        let (after, mut state) = (sled.file_bytes(), self.lock());
+        };
+        let result = rewrite::run(sled, &may_continue);
+        let after = sled.file_bytes();
+
+        let mut state = self.lock();
         state.rewrite = Rewrite::Possible;
         match result {
             Ok(true) => {

@@ -3,6 +3,8 @@
 //! An *entry* is the change of one key in one revision: a whole value, a delta from the previous value, or a deletion. The first entry of a
 //! revision shares its row with the *head*, which has the author and the history hash (see [`super::entry`]). Compaction *purges* old
 //! entries, so a read can find that an entry is gone.
+//!
+//! `sub` is the position of an entry in its revision, from 0. A revision is *retained* until a compaction has passed it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -66,9 +68,13 @@ impl Put {
             Mutation::Put { create_revision, version, value } => (create_revision, version, value, None),
             Mutation::Delta { create_revision, version, value_bytes, delta } => {
                 let delta: Delta = codec::decode(Kind::Delta, delta)?;
-                let base = entry.before.filter(|base| base.revision < revision);
-                let base = base.filter(|_| delta.value_bytes() == value_bytes as usize);
-                (create_revision, version, &[][..], Some((delta, base.ok_or("invalid delta")?)))
+                let base = match entry.before {
+                    Some(base) if base.revision < revision && delta.value_bytes() == value_bytes as usize => {
+                        base
+                    }
+                    _ => return Err("invalid delta".to_owned()),
+                };
+                (create_revision, version, &[][..], Some((delta, base)))
             }
         };
         let (key, value) = (Key::from(entry.key), value.into());
@@ -96,8 +102,13 @@ fn find_record(db: &Db, at: Location) -> Result<Option<Record>, Fatal> {
         match Put::find(db, base)? {
             None => return Ok(None),
             Some(Put { record: whole, delta: None }) => break rebuild.finish(&whole.value),
-            Some(Put { delta: Some((delta, _)), .. }) if !rebuild.through(&delta) => break None,
-            Some(Put { delta: Some((_, earlier)), .. }) => base = earlier,
+            Some(Put { delta: Some((delta, earlier)), .. }) => {
+                let fits = rebuild.through(&delta);
+                if !fits {
+                    break None;
+                }
+                base = earlier;
+            }
         }
     };
     let value = value.ok_or_else(|| damaged(db, base, "a delta does not fit it"))?;

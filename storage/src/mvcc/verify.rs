@@ -6,6 +6,8 @@
 //! hash that is not verified yet. [`HistoryCheck`] joins the ranges in order: each must start with the hash with which
 //! the range before it ends. It also checks which record an entry replaced, which needs the entries in order. Nothing
 //! may be used before [`HistoryCheck::finish`] has succeeded.
+//!
+//! A *retained* revision has all of its entries. An older one is *compacted*, and its entries that are not current may be gone.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -136,17 +138,17 @@ impl<'a> RangeCheck<'a> {
         }
 
         let key = Key::from(entry.key);
-        let written = |create_revision, version, value_bytes, delta_bytes| {
+        let new_record = |create_revision, version, value_bytes, delta_bytes| {
             let counters = Counters { create_revision, at, version };
             Some(Written { counters, hash: RecordHash::of(&key, &counters), value_bytes, delta_bytes })
         };
         let written = match entry.mutation {
             Mutation::Delete => None,
             Mutation::Put { create_revision, version, value } => {
-                written(create_revision, version, saturated(value.len()), None)
+                new_record(create_revision, version, saturated(value.len()), None)
             }
             Mutation::Delta { create_revision, version, value_bytes, delta } => {
-                written(create_revision, version, value_bytes, Some(saturated(delta.len())))
+                new_record(create_revision, version, value_bytes, Some(saturated(delta.len())))
             }
         };
 
@@ -243,7 +245,8 @@ impl<'a, I: CurrentRecords> HistoryCheck<'a, I> {
 
         // The entry must name the current record of its key as the one that it replaced.
         let follows = replaced.map(|(counters, _)| counters.at) == before;
-        let is_broken = self.broken_chains.remove(&key) || !follows;
+        let was_broken = self.broken_chains.remove(&key);
+        let is_broken = was_broken || !follows;
         // In the compacted part, the replaced record may be purged.
         if is_broken && at.revision >= self.state.first_retained() {
             return Err(format!("{at} does not follow the record that it replaced"));
@@ -252,6 +255,7 @@ impl<'a, I: CurrentRecords> HistoryCheck<'a, I> {
             self.broken_chains.insert(key.clone());
         }
 
+        // The replaced record becomes history, unless this entry is a delta that still needs it.
         sizes.add(at.revision, overhead_bytes);
         if let Some((counters, footprint)) = replaced {
             self.records.remove(&key, &counters);
@@ -263,6 +267,7 @@ impl<'a, I: CurrentRecords> HistoryCheck<'a, I> {
             }
         }
 
+        // Update the index.
         let Some(Written { counters, hash, value_bytes, delta_bytes }) = written else {
             index.delete(&key);
             superseded.push_back(Superseded { by: at.revision, entry: at, bytes: 0 });

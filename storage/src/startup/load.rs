@@ -93,6 +93,7 @@ fn verify_history(db: &Db, state: &State, cache_bytes: usize) -> Result<CheckedH
     let next = AtomicUsize::new(0);
 
     thread::scope(|scope| {
+        // Each thread takes the next range that no thread has begun.
         let (sender, results) = mpsc::sync_channel(RANGES_MAX);
         for _ in 0..threads {
             let (sender, next, ranges) = (sender.clone(), &next, &ranges);
@@ -111,6 +112,7 @@ fn verify_history(db: &Db, state: &State, cache_bytes: usize) -> Result<CheckedH
         }
         drop(sender);
 
+        // This thread joins the verified ranges in their order.
         let mut history = HistoryCheck::new(state, Index::new(cache_bytes));
         in_order(results, ranges.len(), |range| Ok(history.add_range(range)?))?;
         Ok(history.finish()?)

@@ -119,6 +119,7 @@ impl Opener<'_> {
         let path = quarantine.as_ref().map(|path| path.display().to_string()).unwrap_or_default();
         tracing::error!(%reason, quarantine = %path, "the database is damaged; rebuilding it from a snapshot");
 
+        // Try the snapshots from the newest to the oldest.
         let mut unreadable = None;
         for (applied, file) in self.exports.newest_first() {
             match self.build_from(&file) {
@@ -144,6 +145,7 @@ impl Opener<'_> {
             }
         }
 
+        // An unreadable snapshot may still be valid, so the store must not start empty.
         if let Some(error) = unreadable {
             return Err(self.io("read snapshots in", error).into());
         }
@@ -155,7 +157,9 @@ impl Opener<'_> {
     }
 
     fn build_from(&self, file: &Path) -> Result<(Db, Loaded), SnapshotError> {
-        build(&self.directory, inspect::open(file)?, self.options, 0, DATABASE_FORMAT)
+        // The damaged database is gone, so no snapshot is too old.
+        let applied_index = 0;
+        build(&self.directory, inspect::open(file)?, self.options, applied_index, DATABASE_FORMAT)
     }
 
     fn load_database(&self, path: &Path, expect: Expect) -> Result<(Db, Loaded), OpenError> {

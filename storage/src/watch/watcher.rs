@@ -94,6 +94,7 @@ impl Watcher {
             let progress = *self.progress.borrow_and_update();
             match self.next_page()? {
                 Some(events) if !events.is_empty() => return Ok(events),
+                // The page had no event under the prefix. A watcher that is still behind lets other tasks run.
                 Some(_) if self.delivered >= progress.revision => {}
                 Some(_) => tokio::task::yield_now().await,
                 None if progress.stopped => return Err(WatchClosed::Shutdown { delivered: self.delivered }),
@@ -194,9 +195,9 @@ impl Watcher {
         let until = until.0.min(from.0.saturating_add(DISK_PAGE_REVISIONS - 1));
         let (mut changes, mut bytes) = (Vec::new(), 0);
         for revision in from.0..=until {
-            let change = Arc::new(read_change(&db, Revision(revision), &self.prefix)?.1);
+            let (_author, change) = read_change(&db, Revision(revision), &self.prefix)?;
             bytes += change.bytes();
-            changes.push(change);
+            changes.push(Arc::new(change));
             if bytes >= DISK_PAGE_BYTES {
                 break;
             }
