@@ -44,13 +44,17 @@ impl AddressClasses {
         // The heap has the next edge of each set. `open` has the sets that contain the addresses from `start` on, and `known` the class of
         // each combination of sets so far.
         let mut edges: BinaryHeap<_> = (0..sets.len()).filter_map(|set| edge(set, 0)).collect();
-        let (mut open, mut known, mut start) = (BTreeSet::new(), BTreeMap::new(), 0);
+        let mut open = BTreeSet::new();
+        let mut known = BTreeMap::new();
+        let mut start = 0;
         while let Some(Reverse((address, set, number))) = edges.pop() {
             if address != start {
                 all.add(start, &open, &mut known);
                 start = address;
             }
-            if !open.remove(&set) {
+            // The edges of a set alternate, so each one either leaves the set or enters it.
+            let was_open = open.remove(&set);
+            if !was_open {
                 open.insert(set);
             }
             edges.extend(edge(set, number + 1));
@@ -62,13 +66,17 @@ impl AddressClasses {
 
     /// Adds the addresses from `start` on, which are in the sets `open`.
     fn add(&mut self, start: u128, open: &BTreeSet<usize>, known: &mut BTreeMap<BTreeSet<usize>, usize>) {
-        let class = known.get(open).copied().unwrap_or_else(|| {
+        let class = if let Some(&class) = known.get(open) {
+            class
+        } else {
             let class = self.first.len();
             known.insert(open.clone(), class);
             self.first.push(start);
-            open.iter().for_each(|set| self.of_set[*set].push(class));
+            for set in open {
+                self.of_set[*set].push(class);
+            }
             class
-        });
+        };
         if self.classes.last() != Some(&class) {
             self.starts.push(start);
             self.classes.push(class);

@@ -100,6 +100,7 @@ impl ClusterPolicy {
         objects.change(changes);
         let (members, reusable) = self.members_after(&changed, &objects);
 
+        // The place of a policy depends on its tier, so the change of a tier places all policies again.
         let has_changed_tiers = changed.iter().any(|key| key.kind == Kind::Tier);
         let unchanged =
             self.policies.iter().filter(|policy| changed.binary_search(&policy.placement.key).is_err());
@@ -120,8 +121,9 @@ impl ClusterPolicy {
     /// Whether the same rules and blocks are in force at this time.
     pub(crate) fn is_at(&self, now: Time) -> bool {
         let expiries = self.expiries.get_or_init(|| self.objects.expiries().collect());
-        let passed = |time: Time| (expiries.range(..=time).next_back(), time < EARLIEST.into());
-        self.now.map(passed) == Some(passed(now))
+        // Two times are alike if the same expiry is the last before them, and they are on the same side of `EARLIEST`.
+        let period_of = |time: Time| (expiries.range(..=time).next_back(), time < EARLIEST.into());
+        self.now.map(period_of) == Some(period_of(now))
     }
 
     /// The same objects at this time. `None` if that makes no difference.
@@ -153,7 +155,8 @@ impl ClusterPolicy {
                 .all(|set| set.block().is_some())
         };
 
-        if !changed.iter().any(|key| affects_other_policies(key) && !is_block(key)) {
+        let may_change_members = changed.iter().any(|key| affects_other_policies(key) && !is_block(key));
+        if !may_change_members {
             self.members.remove_unused();
             return (Arc::clone(&self.members), Reusable::All);
         }
@@ -167,6 +170,7 @@ impl ClusterPolicy {
     pub(super) fn selecting(&self, labels: &AllLabels<'_>) -> impl Iterator<Item = &TieredPolicy> {
         let mut selects: Vec<bool> = Vec::with_capacity(self.policies.len());
         for (policy, first) in self.policies.iter().zip(&self.same_selector) {
+            // Reuse the result of an earlier policy with the same selector. The first such policy finds none, and evaluates it.
             selects.push(selects.get(*first).copied().unwrap_or_else(|| policy.placement.selects(labels)));
         }
         self.policies.iter().zip(selects).filter(|(_, selects)| *selects).map(|(policy, _)| &**policy)
@@ -207,12 +211,13 @@ impl ClusterPolicy {
 
     /// The settings of a host.
     pub(super) fn settings(&self, node: &str) -> Arc<Settings> {
-        let (labels, all) = (self.objects.node_labels(node), || self.objects.configurations());
+        let labels = self.objects.node_labels(node);
+        let all = || self.objects.configurations();
         let merge = || Arc::new(Settings::new(&node_configuration::for_node(node, &labels, all()).spec));
-        match all().any(|configuration| node_configuration::is_specific(configuration, node, &labels)) {
-            true => merge(),
-            false => Arc::clone(self.common_settings.get_or_init(merge)),
-        }
+
+        let has_own_settings =
+            all().any(|configuration| node_configuration::is_specific(configuration, node, &labels));
+        if has_own_settings { merge() } else { Arc::clone(self.common_settings.get_or_init(merge)) }
     }
 
     /// Prepares the rules of all policies now, and not for the first endpoint that needs them.

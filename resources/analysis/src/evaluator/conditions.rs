@@ -157,6 +157,7 @@ impl Evaluator {
         let settings = &self.settings;
         let open = &self.host.always_open;
 
+        // Protocols, ICMP types and tunnels.
         let mut regions =
             Vec::from_iter(WITH_PORTS.into_iter().chain([ICMP, ICMP_V6, IGMP, IP_IN_IP]).map(protocol));
         for (number, types) in SPECIAL_TYPES {
@@ -164,6 +165,7 @@ impl Evaluator {
         }
         regions.extend(settings.blocked_vxlan_port.map(|number| port(UDP, number)));
 
+        // The failsafe ports and DHCP. The remote end is the source of an inbound packet, and the destination of an outbound one.
         let failsafes = [&settings.inbound_groups, &settings.outbound_groups];
         for (groups, remote) in failsafes.into_iter().zip(Dimension::ADDRESSES) {
             for group in groups {
@@ -174,6 +176,7 @@ impl Evaluator {
             regions.push(from_port(port(UDP, dhcp.destination), dhcp.source));
         }
 
+        // The ports of the cluster, for all clients and for those that the ClusterAccess admits.
         let admitted: Option<AddressUnion> =
             self.cluster_access.as_ref().map(|nets| nets.iter().copied().collect());
         for number in &open.inbound {
@@ -181,7 +184,9 @@ impl Evaluator {
             regions.push(port(TCP, *number).with_addresses(Dimension::Source, admitted.as_ref()));
         }
 
-        if self.scope().is_some() {
+        // A protected host also has checks for its resolvers, and for the services that it offers to its guests.
+        let is_protected = self.scope().is_some();
+        if is_protected {
             let resolvers = open.resolvers.iter().copied().map(IpNet::from).collect();
             regions.push(port(TCP, DNS_PORT).with_addresses(Dimension::Destination, Some(&resolvers)));
             for group in settings.outbound_groups.iter().filter(|group| group.port == DNS_PORT) {
@@ -278,7 +283,8 @@ pub(crate) fn interfaces_at_side<'a>(
             .or_insert(name.as_str());
     }
 
-    bridges.remove(&[(None, false); 2]);
+    let no_bridge_in_both_states = [(None, false); 2];
+    bridges.remove(&no_bridge_in_both_states);
     names.extend(bridges.into_values());
     names.remove(ANY_INTERFACE);
     names

@@ -48,6 +48,7 @@ impl<'a> Difference<'a> {
             && before.blocks == after.blocks
             && before.interfaces.closes_unknown_workloads == after.interfaces.closes_unknown_workloads;
 
+        // The comparison of the endpoints collects the rules that differ, and stops as soon as anything else differs.
         let mut rules = Vec::new();
         let mut pairs = interfaces
             .into_iter()
@@ -72,9 +73,10 @@ impl<'a> Difference<'a> {
 
     /// Whether a connection to one of these ports can have another verdict.
     pub(crate) fn concerns_ports(&self, mut ports: impl Iterator<Item = u16>) -> bool {
-        let Some(rules) = self.rules.as_ref().filter(|_| !self.concerns_replies) else {
-            return !self.is_empty();
-        };
+        let Some(rules) = &self.rules else { return true };
+        if self.concerns_replies {
+            return !rules.is_empty();
+        }
         ports.any(|port| rules.iter().flatten().flatten().any(|rule| !rule.excludes_port(port)))
     }
 
@@ -101,13 +103,13 @@ impl<'a> Difference<'a> {
                 names: &packet.names,
                 link_local_hosts: Default::default(),
             };
-            let action = |rule: Option<&'a Rule>| {
+            let effect_on_packet = |rule: Option<&'a Rule>| {
                 rule.filter(|rule| {
                     !rule.excludes_port(destination.port()) && rule.mismatch_of_headers(&seen).is_none()
                 })
                 .map(|rule| (rule.action, rule.interfaces()))
             };
-            rules.iter().any(|[before, after]| action(*before) != action(*after))
+            rules.iter().any(|[before, after]| effect_on_packet(*before) != effect_on_packet(*after))
         };
 
         differs(first)
@@ -160,14 +162,17 @@ fn compare_endpoints<'a>(before: &'a Endpoint, after: &'a Endpoint, rules: &mut 
     rules.extend(removed_tiers.into_iter().flat_map(rules_of).map(|rule| [Some(rule), None]));
     rules.extend(added_tiers.into_iter().flat_map(rules_of).map(|rule| [None, Some(rule)]));
 
-    before.profiles.iter().zip(&after.profiles).all(|pair| match pair {
-        (Profile::Found(before), Profile::Found(after)) => {
-            rules.extend(compare_rules(&before.ingress, &after.ingress));
-            rules.extend(compare_rules(&before.egress, &after.egress));
-            true
+    for pair in before.profiles.iter().zip(&after.profiles) {
+        match pair {
+            (Profile::Found(before), Profile::Found(after)) => {
+                rules.extend(compare_rules(&before.ingress, &after.ingress));
+                rules.extend(compare_rules(&before.egress, &after.egress));
+            }
+            (Profile::Missing(_), Profile::Missing(_)) => {}
+            _ => return false,
         }
-        pair => matches!(pair, (Profile::Missing(_), Profile::Missing(_))),
-    })
+    }
+    true
 }
 
 /// Divides the tiers of an endpoint into those to compare, and the tiers of commands that the other endpoint lacks.
@@ -202,6 +207,8 @@ fn compare_tiers<'a>(
     let same = |one: &Arc<Rules>, other: &Arc<Rules>| {
         Arc::ptr_eq(one, other) || one.of(direction) == other.of(direction)
     };
+
+    // The rules before and after the change, by the key and the order of their policy.
     let mut policies: BTreeMap<_, [&[Rule]; 2]> = BTreeMap::new();
     for (state, differing) in
         without_same_ends(&before.policies, &after.policies, same).into_iter().enumerate()

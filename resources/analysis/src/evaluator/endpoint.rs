@@ -46,6 +46,7 @@ impl Endpoint {
             _ => return None,
         };
 
+        // The error is the key of an object that cannot be used.
         let needed = names.iter().map(|name| ResourceKey::global(Kind::Profile, name));
         let profiles = objects.check(iter::once(key.clone()).chain(needed)).and_then(|()| {
             names.iter().map(|name| Profile::new(name, objects, members, cluster.now)).collect()
@@ -67,7 +68,10 @@ impl Endpoint {
 
         match profiles {
             Ok(profiles) => endpoint.profiles = profiles,
-            Err(unusable) => endpoint.close(&unusable, false),
+            Err(unusable) => {
+                let apply_on_forward = false;
+                endpoint.close(&unusable, apply_on_forward);
+            }
         }
 
         for policy in cluster.selecting(&labels) {

@@ -70,7 +70,7 @@ impl Evaluator {
         Explanation::new(first, &connection, connection.denied_reply().unwrap_or(&connection.request))
     }
 
-    /// The same for the question whether a port is closed, for which [`Passage::OneWay`] counts as allowed.
+    /// Like `explain`, but tells whether a port is closed. A datagram that arrives counts as allowed, even if its reply is denied.
     pub(crate) fn explain_delivery(&self, first: &Packet) -> Explanation<'_> {
         if needs_reply(first) {
             return self.explain(first);
@@ -100,6 +100,8 @@ impl Evaluator {
             if !packet.path.hooks().contains(&info.hook) || !self.meets(packet, info.packets) {
                 continue;
             }
+
+            // The interface's own endpoint comes before the one for all interfaces.
             let interface = packet.path.interface(info.interface).filter(|name| *name != UNPOLICED);
             let endpoint = interface.and_then(|name| self.endpoints_at(name).into_iter().flatten().next());
             let Some(endpoint) = endpoint else { continue };

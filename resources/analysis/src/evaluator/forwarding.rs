@@ -43,6 +43,8 @@ impl Evaluator {
     pub fn own_translation(&self, first: &Packet) -> Option<OwnTranslation> {
         let arriving = first.path.interface(InterfaceSide::Arriving);
         let port = first.destination.port();
+
+        // A port forward has priority over masquerading.
         if first.translated_to.is_some()
             && self.host.has_address(first.destination.ip())
             && let Some(forward) =
@@ -111,10 +113,14 @@ impl Evaluator {
             return None;
         }
 
-        if family == Family::V4 && self.nat.iter().any(|nat| nat.needs_forwarding(family)) {
-            (!self.is_for_nat(packet)).then_some(Reason::OnlyForNat)
-        } else {
+        let is_switched_on_for_nat =
+            family == Family::V4 && self.nat.iter().any(|nat| nat.needs_forwarding(family));
+        if !is_switched_on_for_nat {
             Some(Reason::NotForwarded)
+        } else if self.is_for_nat(packet) {
+            None
+        } else {
+            Some(Reason::OnlyForNat)
         }
     }
 

@@ -41,7 +41,7 @@ pub(super) struct Settings {
     /// The same ports in groups. `protect` can write thousands, which differ only in their clients.
     pub(super) inbound_groups: Vec<FailsafeGroup>,
     pub(super) outbound_groups: Vec<FailsafeGroup>,
-    /// What happens to packets from a workload to the host that its policy allows.
+    /// Whether the host drops the packets that a workload sends to it, even if the workload's policy allows them.
     pub(super) drops_workload_to_host: bool,
     pub(super) accepts_invalid: bool,
     pub(super) applies_to_ipv6: bool,
@@ -87,7 +87,7 @@ impl Host {
 impl Settings {
     /// From the merged configuration of the host, which has a value for each setting.
     pub(super) fn new(spec: &FelixConfigurationSpec) -> Settings {
-        let is = |setting: &Option<String>, value: &str| {
+        let has_value = |setting: &Option<String>, value: &str| {
             setting.as_ref().is_some_and(|setting| setting.eq_ignore_ascii_case(value))
         };
         let action = &spec.default_endpoint_to_host_action;
@@ -99,14 +99,14 @@ impl Settings {
             outbound_groups: FailsafeGroup::all(&failsafe_outbound),
             failsafe_inbound,
             failsafe_outbound,
-            drops_workload_to_host: !is(action, "Accept") && !is(action, "Return"),
+            drops_workload_to_host: !has_value(action, "Accept") && !has_value(action, "Return"),
             accepts_invalid: spec.disable_conntrack_invalid_check == Some(true),
             applies_to_ipv6: spec.ipv6_support != Some(false),
             blocked_vxlan_port: spec
                 .vxlan_port
                 .filter(|_| spec.allow_vxlan_packets_from_workloads != Some(true)),
             blocks_ip_in_ip: spec.allow_ipip_packets_from_workloads != Some(true),
-            allows_spoofing: is(&spec.workload_source_spoofing, "Any"),
+            allows_spoofing: has_value(&spec.workload_source_spoofing, "Any"),
             workload_prefixes: list(&spec.interface_prefix).map(str::to_owned).collect(),
             excluded: list(&spec.interface_exclude).filter_map(Exclusion::new).collect(),
         }
@@ -139,6 +139,7 @@ impl FailsafeGroup {
         let mut groups = Vec::new();
         for ((protocol, port, interface), nets) in ranges {
             let remote = sets.entry(nets).or_insert_with_key(|nets| {
+                // One port without a range is open to all addresses, and makes the result `None`.
                 nets.iter().copied().collect::<Option<AddressSet>>().map(AddressUnion::from)
             });
             groups.push(FailsafeGroup {

@@ -30,14 +30,17 @@ impl Interfaces {
 
         let named = endpoints.iter().map(|(_, endpoint)| endpoint.spec.interface_name.as_str());
         let names = named.chain(host.interfaces.keys().map(String::as_str));
-        let mut own: BTreeMap<String, ResourceKey> = names
+        let mut own: BTreeMap<String, ResourceKey> = BTreeMap::new();
+        for name in names
             .filter(|name| !name.is_empty() && *name != ANY_INTERFACE && settings.can_have_endpoint(name))
-            .filter_map(|name| {
-                let addresses = host.interfaces.get(name).map(Vec::as_slice).unwrap_or_default();
-                let earlier = || find(&|endpoint| host.protected.get(name) == Some(&endpoint.metadata.name));
-                Some((name.to_owned(), find(&|endpoint| is_at(endpoint, name, addresses)).or_else(earlier)?))
-            })
-            .collect();
+        {
+            let addresses = host.interfaces.get(name).map(Vec::as_slice).unwrap_or_default();
+            // If no endpoint matches the interface, it keeps the one that it had under an earlier name or address.
+            let earlier = || find(&|endpoint| host.protected.get(name) == Some(&endpoint.metadata.name));
+            if let Some(key) = find(&|endpoint| is_at(endpoint, name, addresses)).or_else(earlier) {
+                own.insert(name.to_owned(), key);
+            }
+        }
 
         own.extend(workloads(host, settings, objects));
 
@@ -80,8 +83,8 @@ fn workloads(host: &Host, settings: &Settings, objects: &Objects) -> BTreeMap<St
     for (key, object) in objects.of_kind(Kind::WorkloadEndpoint) {
         let AnyResource::WorkloadEndpoint(endpoint) = object else { continue };
         let spec = &endpoint.spec;
-        let may_spoof = settings.allows_spoofing || spec.allow_spoofed_source_prefixes.is_empty();
-        let is_complete = || !spec.ip_networks.is_empty() && may_spoof && objects.is_usable(key);
+        let has_permitted_sources = settings.allows_spoofing || spec.allow_spoofed_source_prefixes.is_empty();
+        let is_complete = || !spec.ip_networks.is_empty() && has_permitted_sources && objects.is_usable(key);
         if spec.node == host.name && settings.is_workload(&spec.interface_name) && is_complete() {
             let candidate = (workload_id(endpoint), key.clone());
             let entry = found.entry(spec.interface_name.clone()).or_insert_with(|| candidate.clone());

@@ -75,6 +75,7 @@ impl KernelForwarding {
         let family = Family::of_address(client);
         let networks = self.unfiltered.get(&family).and_then(|bridges| bridges.get(from));
 
+        // Only an unfiltered bridge has networks here. If the host routes its packets, those between different networks meet the rules.
         networks.is_some_and(|networks| {
             !self.routes(family, from) || networks.nets.is_empty() || networks.connect(client, server)
         })

@@ -3,6 +3,8 @@
 //! All endpoints and network sets of the cluster contribute, not only those of the host. A selector does not copy their networks, because a
 //! list can have a million. It refers to each large set. Neighbouring small sets form a *run*, whose networks are joined into one set, so
 //! that a packet needs few lookups. Selectors share these joined sets too.
+//!
+//! A *contributor* is an endpoint or a network set. Its *position* is its index in the list of all contributors.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -56,6 +58,8 @@ impl Members {
         let mut contributors: Vec<_> =
             objects.all().filter_map(|(key, object)| Contributor::new(objects, key, object)).collect();
         let mut by_label: BTreeMap<String, BTreeMap<String, Vec<usize>>> = BTreeMap::new();
+
+        // A new run begins when the networks exceed the limit. A large set counts as above the limit, so it gets a run of its own.
         let (mut run, mut networks) = (0, 0);
         for (position, contributor) in contributors.iter_mut().enumerate() {
             let size = if contributor.addresses.len() < LARGE {
@@ -95,12 +99,16 @@ impl Members {
     pub(super) fn reuse_unchanged(&self, earlier: &Members) -> Vec<Arc<AddressUnion>> {
         let used = earlier.addresses.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
         self.reuse_joined(earlier);
-        let unchanged = used.into_iter().filter_map(|(id, (selector, set))| {
-            let set = set.upgrade()?;
-            let now = self.find_addresses(&selector).ok()?;
-            (now == set).then(|| self.addresses.get_or_add(id, &selector, || Ok(set)).ok())?
-        });
-        unchanged.collect()
+        let mut unchanged = Vec::new();
+        for (id, (selector, set)) in used {
+            let Some(set) = set.upgrade() else { continue };
+            if self.find_addresses(&selector).is_ok_and(|now| now == set)
+                && let Ok(shared) = self.addresses.get_or_add(id, &selector, || Ok(set))
+            {
+                unchanged.push(shared);
+            }
+        }
+        unchanged
     }
 
     /// Removes the selectors of rules that do not exist any more.
@@ -113,6 +121,7 @@ impl Members {
     /// Takes over the joined sets of an earlier state. Otherwise each revision would add a copy of the small sets, while unchanged selectors
     /// keep theirs.
     fn reuse_joined(&self, earlier: &Members) {
+        // A joined set is kept if it is still in use, and all of its contributors are unchanged. Their positions can have moved.
         let identity = |found: &Contributor| Arc::as_ptr(&found.addresses);
         let now: BTreeMap<_, usize> = self.contributors.iter().map(identity).zip(0..).collect();
         let moved = |(positions, set): (&Vec<usize>, &Weak<AddressSet>)| {
@@ -146,13 +155,15 @@ impl Members {
             return Arc::clone(&self.contributors[*only].addresses);
         }
         let mut joined = self.joined.lock().unwrap_or_else(PoisonError::into_inner);
-        joined.get(positions).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let set = Arc::new(AddressSet::union(
-                positions.iter().map(|position| &*self.contributors[*position].addresses),
-            ));
-            joined.insert(positions.to_vec(), Arc::downgrade(&set));
-            set
-        })
+        if let Some(known) = joined.get(positions).and_then(Weak::upgrade) {
+            return known;
+        }
+
+        let set = Arc::new(AddressSet::union(
+            positions.iter().map(|position| &*self.contributors[*position].addresses),
+        ));
+        joined.insert(positions.to_vec(), Arc::downgrade(&set));
+        set
     }
 
     /// The positions of the contributors that the selector matches, in order.
@@ -162,7 +173,10 @@ impl Members {
         selected.retain(|position| selector.matches(&self.contributors[*position].labels));
         let unusable = selected.iter().find_map(|position| self.contributors[*position].unusable.clone());
         selected.sort_unstable();
-        unusable.map_or(Ok(selected), Err)
+        match unusable {
+            Some(key) => Err(key),
+            None => Ok(selected),
+        }
     }
 
     /// The contributors that have a label value which the selector requires. `None` if it requires no particular value.

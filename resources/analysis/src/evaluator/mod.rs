@@ -238,9 +238,10 @@ impl Evaluator {
 
     /// What the policy alone does with a connection, whether or not the host forwards it.
     pub(crate) fn connection_in_stages(&self, first: &Packet, steps: Steps) -> ConnectionEvaluation<'_> {
-        let request = self.packet(first.clone(), steps, false);
+        let is_reply = false;
+        let request = self.packet(first.clone(), steps, is_reply);
         let is_tracked = !request.skips_tracking && first.connection != ConnectionState::Untracked;
-        let state = match is_tracked {
+        let reply_state = match is_tracked {
             true => ConnectionState::Established,
             // Only UDP and protocols that the kernel does not know can begin a connection with an answer.
             false if matches!(first.protocol, TCP | SCTP | ICMP | ICMP_V6) => ConnectionState::Invalid,
@@ -252,7 +253,9 @@ impl Evaluator {
             !is_tracked || self.has_untracked_policy || self.interfaces.closes_unknown_workloads;
         let reply = match request.verdict {
             Verdict::Allow if steps == Steps::Omitted && !needs_reply => None,
-            Verdict::Allow => request.packet.reply(state).map(|reply| self.packet(reply, steps, is_tracked)),
+            Verdict::Allow => {
+                request.packet.reply(reply_state).map(|reply| self.packet(reply, steps, is_tracked))
+            }
             Verdict::Deny => None,
         };
         ConnectionEvaluation { request, reply }

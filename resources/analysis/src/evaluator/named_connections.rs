@@ -95,6 +95,7 @@ impl Evaluator {
             return Some((ResourceKey::global(Kind::FelixConfiguration, ""), None));
         }
 
+        // Otherwise take the first Allow that has decided in a stage. The defaults do not count.
         evaluation.stages.iter().filter(|stage| stage.reason == Reason::Rule).find_map(|stage| {
             let step = stage.steps.last().filter(|step| !is_default(step.policy))?;
             let rule = step.rule.filter(|rule| rule.action == Action::Allow)?;
@@ -118,6 +119,7 @@ impl Evaluator {
         let address = first.destination.ip();
         let subnet = self.host.links.iter().find(|(name, net)| name == to && net.contains(&address));
 
+        // The next subnet is the other half of the network that is twice as large: 172.16.0.0/16 for 172.17.0.0/16.
         if let Some((_, subnet)) = subnet
             && let Some(mut halves) =
                 subnet.supernet().and_then(|both| both.subnets(subnet.prefix_len()).ok())

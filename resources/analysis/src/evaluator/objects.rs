@@ -24,7 +24,7 @@ pub(crate) struct Objects(BTreeMap<Arc<ResourceKey>, Arc<Object>>);
 /// An object with its cached properties. The revisions that have the same object share this value.
 struct Object {
     resource: AnyResource,
-    /// Whether a rule has DNS names. Each revision searches for the few objects with this property, or with the next one.
+    /// Whether a rule has DNS names. This and `expires` are cached, because each revision searches for the few objects that have them.
     has_names: bool,
     expires: bool,
     is_usable: OnceLock<bool>,
@@ -62,9 +62,9 @@ impl Objects {
     /// Adds the changes of the *admissions*: the policies that are derived from each NatPolicy to allow its connections, and are not stored.
     pub(crate) fn with_admissions(&self, mut changes: Changes) -> Changes {
         // A caller can try another version of a derived policy, which must then stay as it is.
-        let of_stored = changes
-            .iter()
-            .filter(|(_, object)| !object.as_ref().is_some_and(|object| object.meta().is_derived));
+        let is_derived =
+            |object: &Option<AnyResource>| object.as_ref().is_some_and(|object| object.meta().is_derived);
+        let of_stored = changes.iter().filter(|(_, object)| !is_derived(object));
         let affected: Vec<Keys> = of_stored.filter_map(|(key, _)| Keys::of(key)).collect();
 
         for keys in affected {
@@ -87,7 +87,10 @@ impl Objects {
     }
 
     fn get_after<'a>(&'a self, changes: &'a Changes, key: &ResourceKey) -> Option<&'a AnyResource> {
-        changes.get(key).map_or_else(|| self.get(key), Option::as_ref)
+        match changes.get(key) {
+            Some(changed) => changed.as_ref(),
+            None => self.get(key),
+        }
     }
 
     pub(super) fn change(&mut self, changes: Changes) {
@@ -178,7 +181,10 @@ impl Objects {
     pub(super) fn check(&self, keys: impl IntoIterator<Item = ResourceKey>) -> Result<(), ResourceKey> {
         let mut keys = keys.into_iter();
         let unusable = keys.find(|key| self.0.get(key).is_some_and(|object| !is_usable(object)));
-        unusable.map_or(Ok(()), Err)
+        match unusable {
+            Some(key) => Err(key),
+            None => Ok(()),
+        }
     }
 
     /// Whether the object is valid, and has only fields that this version knows.
@@ -200,7 +206,9 @@ impl Objects {
             own.extend([(labels::NAMESPACE, namespace), (labels::NAMESPACE_NAME, namespace)]);
         }
         let account = endpoint.spec.service_account_name.as_str();
-        own.extend((!account.is_empty()).then_some((labels::SERVICE_ACCOUNT, account)));
+        if !account.is_empty() {
+            own.insert(labels::SERVICE_ACCOUNT, account);
+        }
         self.inherited(own, &endpoint.spec.profiles)
     }
 

@@ -91,7 +91,8 @@ impl Evaluator {
 
     /// Whether an endpoint accepts a packet, although none of its rules has allowed it.
     pub(crate) fn passes_without_rule(&self, packet: &Packet) -> bool {
-        let evaluation = self.packet(packet.clone(), Steps::OnlyMatches, false);
+        let is_reply = false;
+        let evaluation = self.packet(packet.clone(), Steps::OnlyMatches, is_reply);
         let reason = evaluation.decided_by().map(|stage| stage.reason);
 
         evaluation.verdict == Verdict::Allow
@@ -100,12 +101,14 @@ impl Evaluator {
 
     /// Whether a packet gets through, whatever happens to its reply.
     pub(crate) fn passes(&self, packet: Packet) -> bool {
-        self.packet(packet, Steps::Omitted, false).verdict == Verdict::Allow
+        let is_reply = false;
+        self.packet(packet, Steps::Omitted, is_reply).verdict == Verdict::Allow
     }
 
     /// Whether an interface is a bridge for containers or virtual machines.
     pub(crate) fn leads_to_guests(&self, interface: &str) -> bool {
-        if self.scope().is_some() {
+        let is_protected = self.scope().is_some();
+        if is_protected {
             self.bridge(interface).is_some() || self.is_named_bridge(interface)
         } else {
             Bridge::of(interface).is_some()
@@ -262,7 +265,9 @@ impl<'a> OpenPorts<'a> {
             if is_harmless {
                 return None;
             }
-            found = found.or(Some(stage.reason));
+            if found.is_none() {
+                found = Some(stage.reason);
+            }
         }
         found
     }
@@ -292,7 +297,8 @@ impl<'a> OpenPorts<'a> {
             packet.names.destination = Vec::from_iter(rule.server_names().first().cloned());
 
             let is_match = rule.mismatch(&Seen::new(&packet, &stage.info())).is_none();
-            is_match.then(|| evaluator.packet(packet, Steps::OnlyMatches, false))
+            let is_reply = false;
+            is_match.then(|| evaluator.packet(packet, Steps::OnlyMatches, is_reply))
         })
     }
 

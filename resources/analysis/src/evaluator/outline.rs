@@ -59,17 +59,20 @@ impl ClusterPolicy {
             }
         }
 
-        let outline = |host: &&str| PolicyOutline {
-            endpoints: endpoints.remove(*host).unwrap_or_default(),
-            settings: match objects.get(&configuration_key(host)) {
-                Some(AnyResource::FelixConfiguration(own)) => Some(&own.spec),
-                _ => None,
-            },
-            labels: selects_nodes.then(|| objects.node_labels(host)),
-            nat: self.nat_of(host),
-            blocks: self.blocks(host),
-        };
-        hosts.iter().map(outline).collect()
+        let mut outlines = Vec::with_capacity(hosts.len());
+        for host in hosts {
+            outlines.push(PolicyOutline {
+                endpoints: endpoints.remove(*host).unwrap_or_default(),
+                settings: match objects.get(&configuration_key(host)) {
+                    Some(AnyResource::FelixConfiguration(own)) => Some(&own.spec),
+                    _ => None,
+                },
+                labels: selects_nodes.then(|| objects.node_labels(host)),
+                nat: self.nat_of(host),
+                blocks: self.blocks(host),
+            });
+        }
+        outlines
     }
 
     fn endpoint_outline<'a>(

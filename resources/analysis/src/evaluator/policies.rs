@@ -55,7 +55,9 @@ impl Tier {
     /// Adds the next policy of a stage. `default_action` is that of the Tier object.
     pub(super) fn add(&mut self, policy: &Arc<Rules>, stage: Stage, default_action: TierAction) {
         // A policy of `allow --address` must not close forwarding for other packets, so it does not bring in the tier's default action.
-        if stage.info().policies != PolicyClass::Forward || !policy.only_opens_addresses() {
+        let keeps_forwarding_open =
+            stage.info().policies == PolicyClass::Forward && policy.only_opens_addresses();
+        if !keeps_forwarding_open {
             self.default_action = default_action;
             self.is_of_commands = is_tier_of_commands(&self.name);
         }
@@ -127,11 +129,11 @@ impl Profile {
     ) -> Result<Profile, ResourceKey> {
         let key = ResourceKey::global(Kind::Profile, name);
         let allow = [appliance_resources::Rule::new(appliance_resources::Action::Allow)];
-        match objects.profile(name) {
+        let rules = match objects.profile(name) {
             _ if name == DEFAULT_ALLOW_PROFILE => Rules::new(&key, &allow, &allow, members, now),
             Some(profile) => Rules::new(&key, &profile.spec.ingress, &profile.spec.egress, members, now),
             None => return Ok(Profile::Missing(name.to_owned())),
-        }
-        .map(Profile::Found)
+        };
+        rules.map(Profile::Found)
     }
 }

@@ -16,6 +16,7 @@ use super::trace::{Reason, StageDecision};
 /// A packet at the endpoint of a protected host.
 pub(super) struct ProtectedHost<'a> {
     evaluator: &'a Evaluator,
+    /// The options of `protect` for guests and forwarding.
     scope: &'a Scope,
     stage: Stage,
     packet: &'a Packet,
@@ -83,6 +84,7 @@ impl<'a> ProtectedHost<'a> {
             return (!passes).then_some(Reason::ForwardingClosed);
         }
 
+        // Forwarding is open, apart from the packets that go to a container's own address instead of a published port.
         let is_named = |name: Option<&str>| name.is_some_and(|name| self.evaluator.is_named_bridge(name));
         let enters_named_bridge = is_named(self.seen.leaving) && !is_named(self.seen.arriving);
         let is_direct =

@@ -28,7 +28,8 @@ enum At<'a> {
 impl Evaluator {
     /// Leads a packet through the host.
     pub fn evaluate(&self, packet: &Packet) -> Evaluation<'_> {
-        let mut evaluation = self.packet(packet.clone(), Steps::Recorded, false);
+        let is_reply = false;
+        let mut evaluation = self.packet(packet.clone(), Steps::Recorded, is_reply);
         self.limit_forwarding(&mut evaluation);
         evaluation
     }
@@ -66,7 +67,7 @@ impl Evaluator {
                 }
 
                 let Some(trace) = self.stage(stage, &info, &evaluation.packet, steps) else { continue };
-                let is_allowed = (trace.verdict, trace.reason) == (Verdict::Allow, Reason::Rule);
+                let is_allowed_by_rule = (trace.verdict, trace.reason) == (Verdict::Allow, Reason::Rule);
                 evaluation.verdict = trace.verdict;
                 if steps != Steps::Omitted {
                     evaluation.stages.push(trace);
@@ -74,7 +75,7 @@ impl Evaluator {
                 if evaluation.verdict == Verdict::Deny {
                     return evaluation;
                 }
-                if is_allowed && info.allow.skips_host_endpoint() {
+                if is_allowed_by_rule && info.allow.skips_host_endpoint() {
                     accepted = Some(info.interface);
                     self.skip_tracking(&mut evaluation, &info);
                 }
@@ -101,10 +102,11 @@ impl Evaluator {
         let open = &self.host.always_open;
         let is_to_cluster =
             open.inbound.contains(&packet.destination.port()) && self.is_to_own_address(packet);
-        let is_dhcp = is_dhcp(packet.protocol, packet.source, packet.destination, true);
+        let is_ingress = true;
+        let is_for_dhcp_client = is_dhcp(packet.protocol, packet.source, packet.destination, is_ingress);
         packet.path == Path::Loopback
             || (open.neighbour_discovery
-                && (is_dhcp || is_igmp(packet) || packet.is_icmp_v6(NEIGHBOUR_DISCOVERY)))
+                && (is_for_dhcp_client || is_igmp(packet) || packet.is_icmp_v6(NEIGHBOUR_DISCOVERY)))
             || (packet.protocol == TCP
                 && (is_to_cluster || open.outbound.contains(&packet.source))
                 && !self.is_for_whole_address(packet, packet.destination))
@@ -218,8 +220,11 @@ impl Evaluator {
             packet.path = Path::Out { to };
         }
 
-        let own = self.host.has_address(packet.destination.ip());
-        if let (true, true, Path::Through { from, .. }) = (is_translated, own, &packet.path) {
+        let is_for_host = self.host.has_address(packet.destination.ip());
+        if is_translated
+            && is_for_host
+            && let Path::Through { from, .. } = &packet.path
+        {
             packet.path = Path::In { from: from.clone() };
         }
     }
@@ -278,6 +283,7 @@ impl Evaluator {
             };
         }
 
+        // This is a stage of HostEndpoints. `any` is the endpoint `*`, as far as it applies here.
         let own = own.filter(|_| !is_workload);
         let any = match info.any_interface {
             AnyInterface::Nowhere => None,
@@ -285,6 +291,7 @@ impl Evaluator {
             _ => self.interfaces.any.as_ref().and_then(|key| self.endpoints.get(key)),
         };
 
+        // The endpoint of a protected host does not filter `lo`.
         let any = any.filter(|any| !(any.is_protected() && interface == LOOPBACK));
         let has_policy = |endpoint: &&Endpoint| endpoint.has_policy(stage);
         let found = match info.any_interface {

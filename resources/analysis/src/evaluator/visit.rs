@@ -87,11 +87,13 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
         }
 
         let decision = match self.tiers() {
+            Some(decision) => decision,
             None if self.info.end == AtTheEnd::TiersAndProfiles => self.profiles(),
-            decision => decision.unwrap_or(undecided),
+            None => undecided,
         };
         let decision = protected.and_then(|host| host.instead_of(decision.1)).unwrap_or(decision);
 
+        // A rate limit, or the setting for the packets of a workload to its host, can still deny the packet.
         if self.is_limited && self.is_over_limit() {
             return (Verdict::Deny, Reason::OverLimit);
         }
@@ -177,14 +179,16 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
     fn failsafe_limit(&mut self) -> Option<StageDecision<'a>> {
         let applies = matches!(self.stage, Stage::Input | Stage::Published)
             && !self.endpoint.closed.contains_key(&self.stage);
-        let (policy, index, rule) =
-            self.endpoint.rules(self.stage).filter(|_| applies).find_map(|rules| {
-                let mut limited =
-                    rules.ingress.iter().enumerate().filter(|(_, rule)| rule.options.limit.is_some());
-                limited
-                    .find(|(_, rule)| rule.mismatch(&self.seen).is_none())
-                    .map(|(index, rule)| (&rules.key, index, rule))
-            })?;
+        if !applies {
+            return None;
+        }
+        let (policy, index, rule) = self.endpoint.rules(self.stage).find_map(|rules| {
+            let mut limited =
+                rules.ingress.iter().enumerate().filter(|(_, rule)| rule.options.limit.is_some());
+            limited
+                .find(|(_, rule)| rule.mismatch(&self.seen).is_none())
+                .map(|(index, rule)| (&rules.key, index, rule))
+        })?;
 
         let result = RuleResult { index, action: rule.action, options: rule.options, mismatch: None };
         self.record(RuleStep { tier: None, policy, rule: Some(result) });
@@ -224,9 +228,16 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
 
     /// `None` if no tier decides.
     fn tiers(&mut self) -> Option<StageDecision<'a>> {
+        // Unless all steps are recorded, the policies for other ports can be skipped.
         let port = (self.wanted != Steps::Recorded).then_some(self.seen.destination.port());
         for tier in self.endpoint.tiers.get(&self.stage).into_iter().flatten() {
-            let matched = tier.policies_for(port).find_map(|policy| self.rules(Some(&tier.name), policy));
+            let mut matched = None;
+            for policy in tier.policies_for(port) {
+                matched = self.rules(Some(&tier.name), policy);
+                if matched.is_some() {
+                    break;
+                }
+            }
             match matched {
                 Some(Action::Allow) => return Some((Verdict::Allow, Reason::Rule)),
                 Some(Action::Deny) => return Some((Verdict::Deny, Reason::Rule)),
@@ -276,6 +287,7 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
                 rule: Some(RuleResult { index, action, options: rule.options, mismatch }),
             });
             if mismatch.is_none() && action != Action::Log {
+                // The stage for published ports has already applied the limit of such a rule.
                 let was_counted = rule.is_before_nat
                     && self.stage != Stage::Published
                     && self.evaluator.was_published(self.packet);

@@ -23,9 +23,10 @@ impl Rule {
             inclusion(own, other_own, Entity::has_addresses_within),
             inclusion(self, other, Rule::has_ports_within),
         ];
+        // The first comparison that shows a difference decides.
         let first_difference = comparisons.into_iter().find(|order| *order != Some(Ordering::Equal));
 
-        first_difference == Some(Some(Ordering::Less))
+        first_difference.flatten() == Some(Ordering::Less)
     }
 
     /// Whether the other rule has all addresses, interfaces and ports of this one, if both match some packet.
@@ -66,7 +67,12 @@ impl Entity {
         let own = self.nets.as_ref().or(self.selected.as_deref());
         let others = other.nets.as_ref().or(other.selected.as_deref());
 
-        others.is_none_or(|others| own.is_some_and(|own| others.covers(own)))
+        // `None` stands for all addresses.
+        match (own, others) {
+            (_, None) => true,
+            (None, Some(_)) => false,
+            (Some(own), Some(others)) => others.covers(own),
+        }
     }
 
     fn is_within(&self, other: &Entity) -> bool {

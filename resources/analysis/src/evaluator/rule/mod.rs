@@ -142,12 +142,14 @@ impl Rule {
         let options = rule.options();
 
         // A clock that is not set must not keep a port open.
-        let is_over =
-            |(now, end): (Time, Time)| now >= end || (*action != Action::Deny && now < EARLIEST.into());
+        let is_expired = match (now, options.expires) {
+            (Some(now), Some(end)) => now >= end || (*action != Action::Deny && now < EARLIEST.into()),
+            _ => false,
+        };
         Ok(Rule {
             action: *action,
             options,
-            is_expired: now.zip(options.expires).is_some_and(is_over),
+            is_expired,
             family: only_family(rule),
             protocol: protocol.map(|protocol| protocol.number()),
             not_protocol: not_protocol.map(|protocol| protocol.number()),
@@ -329,6 +331,7 @@ impl Entity {
 
         let peers = peers(entity, policy.namespace.as_deref(), has_exception).map_err(|_| policy.clone())?;
         let Peers { selector, not_selector } = &peers;
+        // A named port is looked up in the endpoints that the selector matches.
         let owners = selector.clone().unwrap_or_else(Selector::all);
         Ok(Entity {
             nets: ranges(nets),
@@ -366,7 +369,8 @@ impl Entity {
         let address = peer.ip();
         let within = |set: &AddressUnion| set.contains(address);
         let has_port = |ports: &Ports| ports.contain(protocol, peer);
-        let has_host = |of_end: fn(&Peers) -> &Option<Selector>| {
+        // `hosts` has the labels of the hosts that have this link-local address. The selectors are compared with these directly.
+        let selects_link_local_host = |of_end: fn(&Peers) -> &Option<Selector>| {
             hosts
                 .iter()
                 .any(|labels| selectors.iter().flat_map(|peers| of_end(peers)).any(|one| one.matches(labels)))
@@ -381,11 +385,11 @@ impl Entity {
         } else if not_ports.as_ref().is_some_and(has_port) {
             Some(EntityCondition::NotPorts)
         } else if selected.as_ref().is_some_and(|members| !within(members))
-            && !has_host(|peers| &peers.selector)
+            && !selects_link_local_host(|peers| &peers.selector)
         {
             Some(EntityCondition::Selector)
         } else if not_selected.as_ref().is_some_and(|members| within(members))
-            || has_host(|peers| &peers.not_selector)
+            || selects_link_local_host(|peers| &peers.not_selector)
         {
             Some(EntityCondition::NotSelector)
         } else if !domains.is_empty() && !domain::matches_any(domains, names) {

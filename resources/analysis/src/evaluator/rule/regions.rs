@@ -68,11 +68,14 @@ impl Rule {
                 interfaces: _,
                 domains: _,
             } = entity;
-            let sets =
-                [not_nets.as_ref(), entity.nets.as_ref().and(selected.as_deref()), not_selected.as_deref()];
+            // The outer region has the selector only if the end has no `nets`.
+            let selected_beside_nets = if entity.nets.is_some() { selected.as_deref() } else { None };
+            let sets = [not_nets.as_ref(), selected_beside_nets, not_selected.as_deref()];
             regions.extend(
                 sets.into_iter().flatten().map(|set| outer.clone().with_addresses(address, Some(set))),
             );
+
+            // The outer region lacks `notPorts`, and also `ports` if one of them is named.
             for ports in ports.iter().filter(|ports| !ports.named.is_empty()).chain(not_ports) {
                 regions.push(outer.clone().map(|area| area.with(port, ports.ranges.iter().copied())));
                 for (protocol, number, owner) in ports.named.iter().flat_map(|named| &named.members) {
