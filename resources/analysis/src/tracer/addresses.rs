@@ -1,5 +1,6 @@
 //! The methods of [`PreparedPolicy`] that say to whom an address belongs: to a host, or to one of its *guests*, which are the containers and
 //! virtual machines behind its bridges. `topology` has the data.
+//! A *site* is one address with its owner. It is *internal* if the address has a meaning only for the guests of its host.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -66,7 +67,9 @@ impl PreparedPolicy {
     pub(crate) fn is_internal(&self, client: IpAddr, server: IpAddr) -> bool {
         self.topology.with_address(client).any(|from| {
             let to = self.topology.site(&from.node, server).filter(|to| !self.topology.is_claim(to));
-            to.is_some_and(|to| client == server || !(from.is_workload || to.is_workload))
+            let Some(to) = to else { return false };
+            let are_both_of_host = !from.is_workload && !to.is_workload;
+            client == server || are_both_of_host
         })
     }
 }

@@ -240,8 +240,10 @@ fn if_known<'de, D: Deserializer<'de>, T: DeserializeOwned>(input: D) -> Result<
 
 /// What was considered in one stage, and what decided.
 pub(crate) fn steps(trace: &StageTrace<'_>, each_rule: bool) -> Vec<Step> {
-    let (info, last) = (trace.stage.info(), step_without_rule(trace));
-    let passed_failsafes = !trace.steps.is_empty() || last.as_ref().is_some_and(|(is_policy, _)| *is_policy);
+    let info = trace.stage.info();
+    let last = step_without_rule(trace);
+    let passed_failsafes =
+        !trace.steps.is_empty() || last.as_ref().is_some_and(|(after_failsafes, _)| *after_failsafes);
     let mut steps = Vec::new();
     if info.failsafes != Failsafes::None && passed_failsafes && trace.reason != Reason::Failsafe {
         steps.push(Step { check: Some(Check::Failsafe), ..Step::default() });
@@ -250,7 +252,9 @@ pub(crate) fn steps(trace: &StageTrace<'_>, each_rule: bool) -> Vec<Step> {
         steps.extend(policy_steps(rules, info.direction(), each_rule));
     }
     steps.extend(last.map(|(_, step)| step));
-    steps.iter_mut().for_each(|step| step.stage = info.name.to_owned());
+    for step in &mut steps {
+        step.stage = info.name.to_owned();
+    }
     steps
 }
 
@@ -287,7 +291,9 @@ fn policy_steps(rules: &[evaluator::RuleStep<'_>], direction: PolicyType, each_r
     }
 
     let mut steps: Vec<Step> = results().filter(|result| result.mismatch.is_none()).map(matched).collect();
-    if steps.iter().all(|step| step.action == Some(Action::Log)) {
+    let is_undecided = steps.iter().all(|step| step.action == Some(Action::Log));
+    if is_undecided {
+        // The last step names the conditions in which the rules differ from the packet.
         let mut conditions: Vec<String> =
             results().filter_map(|result| Some(result.mismatch?.to_string())).collect();
         conditions.dedup();
@@ -305,7 +311,7 @@ fn policy_steps(rules: &[evaluator::RuleStep<'_>], direction: PolicyType, each_r
     steps
 }
 
-/// The last step of a stage in which no rule has decided. The flag says whether that step came after the failsafe ports.
+/// The last step of a stage in which no rule has decided. The flag says whether the trace shows the failsafe ports before it.
 fn step_without_rule(trace: &StageTrace<'_>) -> Option<(bool, Step)> {
     let step = |action, check, message: &str| Step {
         action: Some(action),
@@ -323,68 +329,91 @@ fn step_without_rule(trace: &StageTrace<'_>) -> Option<(bool, Step)> {
     };
 
     let (allow, deny) = (Action::Allow, Action::Deny);
+    let (after_failsafes, without_failsafes) = (true, false);
     Some(match trace.reason {
         Reason::NoEndpoint | Reason::Undecided | Reason::Rule => return None,
-        Reason::Failsafe => (false, step(allow, Check::Failsafe, "policy cannot close this port")),
+        Reason::Failsafe => {
+            (without_failsafes, step(allow, Check::Failsafe, "policy cannot close this port"))
+        }
         Reason::ClusterConnection => {
-            (false, step(allow, Check::Cluster, "policy cannot close the cluster's own ports"))
+            (without_failsafes, step(allow, Check::Cluster, "policy cannot close the cluster's own ports"))
         }
         Reason::ClusterAccess => {
             let key = ResourceKey::global(appliance_resources::Kind::ClusterAccess, CLUSTER_ACCESS);
-            (false, of_object(key, "does not name the source"))
+            (without_failsafes, of_object(key, "does not name the source"))
         }
-        Reason::Blocked(key) => (false, of_object(key.clone(), "blocks the source")),
+        Reason::Blocked(key) => (without_failsafes, of_object(key.clone(), "blocks the source")),
         Reason::BridgeService => {
-            (false, step(allow, Check::ProtectedHost, "guests can use its DNS and DHCP servers"))
+            (without_failsafes, step(allow, Check::ProtectedHost, "guests can use its DNS and DHCP servers"))
         }
-        Reason::ContainerAddress => {
-            (true, step(deny, Check::ProtectedHost, "containers are reachable only at published ports"))
+        Reason::ContainerAddress => (
+            after_failsafes,
+            step(deny, Check::ProtectedHost, "containers are reachable only at published ports"),
+        ),
+        Reason::OwnContainer => {
+            (after_failsafes, step(allow, Check::ProtectedHost, "it can connect to its containers"))
         }
-        Reason::OwnContainer => (true, step(allow, Check::ProtectedHost, "it can connect to its containers")),
-        Reason::Resolver => (false, step(allow, Check::ProtectedHost, "it can connect to its DNS servers")),
-        Reason::ForwardingClosed => {
-            (true, step(deny, Check::ProtectedHost, "forwarding is closed, and no rule allows the packet"))
+        Reason::Resolver => {
+            (without_failsafes, step(allow, Check::ProtectedHost, "it can connect to its DNS servers"))
         }
-        Reason::OnlyForNat => (false, step(deny, Check::OnlyForNat, "no NAT rule needs the packet")),
-        Reason::NotForwarded => (false, step(deny, Check::NotForwarded, "forwarding is off")),
-        Reason::Bridged => (false, step(allow, Check::Bridged, "no rule sees it without br_netfilter")),
+        Reason::ForwardingClosed => (
+            after_failsafes,
+            step(deny, Check::ProtectedHost, "forwarding is closed, and no rule allows the packet"),
+        ),
+        Reason::OnlyForNat => {
+            (without_failsafes, step(deny, Check::OnlyForNat, "no NAT rule needs the packet"))
+        }
+        Reason::NotForwarded => (without_failsafes, step(deny, Check::NotForwarded, "forwarding is off")),
+        Reason::Bridged => {
+            (without_failsafes, step(allow, Check::Bridged, "no rule sees it without br_netfilter"))
+        }
         Reason::MulticastMembership => {
-            (false, step(allow, Check::NeighbourDiscovery, "multicast needs IGMP"))
+            (without_failsafes, step(allow, Check::NeighbourDiscovery, "multicast needs IGMP"))
         }
-        Reason::Observed => (false, step(allow, Check::Observed, "the host only records what it would deny")),
-        Reason::OverLimit => (true, step(deny, Check::Limit, "the source has opened too many connections")),
+        Reason::Observed => {
+            (without_failsafes, step(allow, Check::Observed, "the host only records what it would deny"))
+        }
+        Reason::OverLimit => {
+            (after_failsafes, step(deny, Check::Limit, "the source has opened too many connections"))
+        }
         Reason::NeighbourDiscovery => {
-            (false, step(allow, Check::NeighbourDiscovery, "IPv6 needs this message"))
+            (without_failsafes, step(allow, Check::NeighbourDiscovery, "IPv6 needs this message"))
         }
         Reason::Established => {
-            (false, step(allow, Check::ConnectionTracking, "the connection is established"))
+            (without_failsafes, step(allow, Check::ConnectionTracking, "the connection is established"))
         }
-        Reason::Invalid => {
-            (false, step(deny, Check::ConnectionTracking, "the packet belongs to no known connection"))
-        }
+        Reason::Invalid => (
+            without_failsafes,
+            step(deny, Check::ConnectionTracking, "the packet belongs to no known connection"),
+        ),
         Reason::UnknownWorkload => {
-            (false, step(deny, Check::Workload, "no valid WorkloadEndpoint has this interface"))
+            (without_failsafes, step(deny, Check::Workload, "no valid WorkloadEndpoint has this interface"))
         }
         Reason::WrongSource => {
-            (false, step(deny, Check::Workload, "the workload does not have the source address"))
+            (without_failsafes, step(deny, Check::Workload, "the workload does not have the source address"))
         }
-        Reason::Tunnel => (false, step(deny, Check::Workload, "workloads may not send tunnel packets")),
+        Reason::Tunnel => {
+            (without_failsafes, step(deny, Check::Workload, "workloads may not send tunnel packets"))
+        }
         Reason::Unusable(key) => {
-            (true, of_object(key.clone(), "cannot be enforced, so the endpoint is closed"))
+            (after_failsafes, of_object(key.clone(), "cannot be enforced, so the endpoint is closed"))
         }
         Reason::TierDefault { tier, .. } => {
             let key = ResourceKey::global(appliance_resources::Kind::Tier, tier);
             let step = step(deny, Check::EndOfTier, "no rule matched");
             let origin = Some(Origin { key, rule: None });
-            (true, Step { tier: Some(tier.to_owned()), origin, ..step })
+            (after_failsafes, Step { tier: Some(tier.to_owned()), origin, ..step })
         }
-        Reason::MissingProfile(name) => {
-            (true, of_object(ResourceKey::global(appliance_resources::Kind::Profile, name), "does not exist"))
+        Reason::MissingProfile(name) => (
+            after_failsafes,
+            of_object(ResourceKey::global(appliance_resources::Kind::Profile, name), "does not exist"),
+        ),
+        Reason::NothingAllows => {
+            (after_failsafes, step(deny, Check::End, "no policy and no profile allows the packet"))
         }
-        Reason::NothingAllows => (true, step(deny, Check::End, "no policy and no profile allows the packet")),
         Reason::EndpointToHostAction => {
             let message = "defaultEndpointToHostAction closes the host to workloads";
-            (true, step(deny, Check::Host, message))
+            (after_failsafes, step(deny, Check::Host, message))
         }
     })
 }

@@ -96,6 +96,8 @@ impl<'t> Comparison<'t> {
 
     fn compare_at(&self, address: IpAddr) -> AtAddress<'t> {
         let (before, after) = (&self.before.topology, &self.after.topology);
+
+        // A `site` is one owner of the address. Rules alone can be compared only if the packets take the same way in both states.
         let nodes = || after.with_address(address).map(|site| site.node.as_str());
         let has_same_interfaces = |node| before.interfaces(node).eq(after.interfaces(node));
         let translates = |node| {

@@ -3,6 +3,8 @@
 //! One cause is a rule that its host cannot read. The other is an *outline*: a host with very many DNAT rules, such as a node of Kubernetes,
 //! stores only a summary of them in the cluster. A trace then asks that host for the [`PortRules`] of its port, and puts them in the
 //! outline's place.
+//!
+//! A *route* is one possible way of the packet, with a *hop* for each host on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -124,8 +126,10 @@ impl<'t> Route<'t> {
                 break;
             }
 
-            let of_source = hop.new_source.doubt.filter(|_| position + 1 < self.hops.len());
-            doubts.extend(of_source.map(|table| Doubt { node, table, kind: DoubtKind::Source }));
+            let has_next_host = position + 1 < self.hops.len();
+            if has_next_host && let Some(table) = hop.new_source.doubt {
+                doubts.push(Doubt { node, table, kind: DoubtKind::Source });
+            }
         }
         doubts
     }

@@ -2,6 +2,8 @@
 //!
 //! An end such as `web1` can have several addresses, so a question becomes a list of [`Pair`]s of a client and a server. For each pair,
 //! [`PreparedPolicy::routers`] guesses from the hosts' networks which host forwards the packet, unless `--via` names it.
+//!
+//! A *site* is an address with the host or workload that has it. `prefer` keeps only the items that pass a test, unless none does.
 
 use std::net::IpAddr;
 
@@ -52,9 +54,8 @@ impl PreparedPolicy {
         for to in self.ends("to", &question.to, question)? {
             let same_version = clients.iter().filter(|from| from.address.is_ipv4() == to.address.is_ipv4());
             let mut of_server: Vec<Pair<'_>> = same_version.map(|from| Pair { from: *from, to }).collect();
-            if !matches!(question.from, Peer::Address(_) | Peer::Domain { .. })
-                && question.out_interface.is_none()
-            {
+            let names_client_address = matches!(question.from, Peer::Address(_) | Peer::Domain { .. });
+            if !names_client_address && question.out_interface.is_none() {
                 prefer(&mut of_server, |pair| self.has_usual_source(*pair));
             }
             pairs.extend(of_server);
@@ -99,6 +100,7 @@ impl PreparedPolicy {
         let mut routers = Vec::new();
         for (node, network) in self.topology.trusted_networks() {
             let has_guest = |end: End<'_>| self.topology.is_guest_of(node, end.address);
+            // A host can be on the way as that of a guest or a pod, as the publisher of the server's address, or as a router.
             let is_on_the_way = if to.address.is_multicast() {
                 is_neighbour(network, from.address)
             } else {
@@ -132,7 +134,9 @@ impl PreparedPolicy {
     /// the first one on the way sees the address.
     fn first_translators(&self, Pair { from, to }: Pair<'_>, is_client_unknown: bool) -> Option<Vec<&str>> {
         if let Some(node) = from.node() {
-            return publishes_at(self.topology.output_nat(node), to.address).then(Vec::new);
+            // If the client's own host translates the address, the packet needs no router.
+            let translates_itself = publishes_at(self.topology.output_nat(node), to.address);
+            return if translates_itself { Some(Vec::new()) } else { None };
         }
 
         let is_first = |(_, network): &(&str, &HostNetwork)| {
@@ -225,8 +229,8 @@ impl PreparedPolicy {
         let (Peer::Name(name) | Peer::Node(name) | Peer::Endpoint(name)) = peer else {
             return Ok(Vec::new());
         };
-        let node = self.node(name).filter(|_| !matches!(peer, Peer::Endpoint(_)));
-        let endpoint = self.endpoint(name).filter(|_| !matches!(peer, Peer::Node(_)));
+        let node = if matches!(peer, Peer::Endpoint(_)) { None } else { self.node(name) };
+        let endpoint = if matches!(peer, Peer::Node(_)) { None } else { self.endpoint(name) };
         match (node, endpoint) {
             (Some(_), Some(_)) => {
                 Err(format!("{name:?} is a node and a HostEndpoint; write node/{name} or hep/{name}").into())

@@ -18,9 +18,11 @@ pub(super) fn halves(policy: &PreparedPolicy, route: &Route<'_>, each_rule: bool
     let mut halves = Vec::new();
     for hop in &route.hops {
         let evaluation = &hop.evaluation;
-        halves.extend(halves_of(policy, hop, &evaluation.request, false, each_rule));
+        let is_reply = false;
+        halves.extend(halves_of(policy, hop, &evaluation.request, is_reply, each_rule));
         if let Some(reply) = evaluation.denied_reply() {
-            halves.extend(halves_of(policy, hop, reply, true, each_rule));
+            let is_reply = true;
+            halves.extend(halves_of(policy, hop, reply, is_reply, each_rule));
         }
     }
     halves
@@ -54,12 +56,17 @@ fn halves_of(
             if is_forwarded_freely { DecidedBy::OpenForwarding } else { DecidedBy::NoDenial };
         for stage in stages {
             steps.extend(answer::steps(stage, each_rule));
-            if published_by.map_or(stage.has_decided(), |published| published.stage == stage.stage) {
+            let is_deciding = match published_by {
+                Some(published) => published.stage == stage.stage,
+                None => stage.has_decided(),
+            };
+            if is_deciding {
                 decided_by = DecidedBy::Step { index: steps.len().saturating_sub(1) };
             }
         }
 
-        if steps.is_empty() || (last.endpoint.is_none() && last.verdict == Verdict::Allow) {
+        let passes_without_endpoint = last.endpoint.is_none() && last.verdict == Verdict::Allow;
+        if steps.is_empty() || passes_without_endpoint {
             continue;
         }
         halves.push(Half {

@@ -105,8 +105,11 @@ impl PreparedPolicy {
         self.changed(&Topology::new(reported, members), changes)
     }
 
+    /// The cluster with these hosts after a change. The changed HostEndpoints get the addresses that their hosts report.
     fn changed(&self, hosts: &Topology, mut changes: Changes) -> PreparedPolicy {
-        changes.values_mut().flatten().for_each(|object| hosts.reported.complete(object));
+        for object in changes.values_mut().flatten() {
+            hosts.reported.complete(object);
+        }
         PreparedPolicy::of(hosts, self.policy.with_changes(changes))
     }
 

@@ -1,5 +1,6 @@
 //! Writes the notes of a trace about one host on the way: at which interface the packet is assumed to arrive, where the host routes it, and
 //! how NAT changes it. For example: "gw forwards this port to 10.0.0.5:80".
+//! A *hop* is one such host, with its evaluation of the packet.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -111,7 +112,8 @@ pub(super) fn dhcp_note(hop: &Hop<'_>, network: &HostNetwork, evaluator: &Evalua
 /// Where the DNAT rules of a host send the connection. The note is the same for all routes that differ only in the chosen target.
 pub(super) fn translation_note(hop: &Hop<'_>) -> Option<Message> {
     let (node, packet) = (hop.node, &hop.evaluation.request.packet);
-    let ((table, _), to) = hop.nat.found.zip(packet.translated_to)?;
+    let (table, _) = hop.nat.found?;
+    let to = packet.translated_to?;
     if table == OWN_NAT_TABLE {
         return Some(match to.port() {
             0 => format!("{node} forwards this address to {}", to.ip()).into(),

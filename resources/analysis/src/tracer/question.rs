@@ -5,7 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 
 use appliance_resources::packet::{
-    CLIENT_PORT, ECHO_REQUEST, ECHO_REQUEST_V6, IcmpMessage, Packet, TransportMessage, WITH_PORTS,
+    CLIENT_PORT, ECHO_REQUEST, ECHO_REQUEST_V6, ICMP, ICMP_V6, IcmpMessage, Packet, TransportMessage,
+    WITH_PORTS,
 };
 use appliance_resources::rule::domain::AddressNames;
 use appliance_resources::services::protocol_number;
@@ -160,7 +161,8 @@ impl Question {
         }
 
         let server = parts(to).map_err(|reason| QuestionError::new("to", reason))?;
-        let message = message(&server, client.port).map_err(|reason| QuestionError::new("to", reason))?;
+        let message =
+            transport_message(&server, client.port).map_err(|reason| QuestionError::new("to", reason))?;
         let assumptions = Assumptions {
             uses_present_addresses: true,
             finds_routers: true,
@@ -224,7 +226,10 @@ fn parts(text: &str) -> Result<Parts<'_>, String> {
 }
 
 /// The protocol with its ports or its ICMP type, from the text of the server. A port without a protocol means TCP.
-fn message(server: &Parts<'_>, client_port: Option<u16>) -> Result<TransportMessage, message::Message> {
+fn transport_message(
+    server: &Parts<'_>,
+    client_port: Option<u16>,
+) -> Result<TransportMessage, message::Message> {
     let (name, icmp) = match server.protocol {
         Some(protocol) => {
             protocol.split_once(':').map_or((protocol, None), |(name, icmp)| (name, Some(icmp)))
@@ -248,14 +253,14 @@ fn message(server: &Parts<'_>, client_port: Option<u16>) -> Result<TransportMess
         _ => {}
     }
 
-    let default = match protocol {
-        1 => Some(ECHO_REQUEST),
-        58 => Some(ECHO_REQUEST_V6),
+    let default_type = match protocol {
+        ICMP => Some(ECHO_REQUEST),
+        ICMP_V6 => Some(ECHO_REQUEST_V6),
         _ if icmp.is_some() => return Err(format!("only icmp and icmpv6 have a type; {EXAMPLES}").into()),
         _ => None,
     };
 
-    let icmp = default.map(|default| icmp_message(icmp, default)).transpose()?;
+    let icmp = default_type.map(|default| icmp_message(icmp, default)).transpose()?;
     let source_port = if server.port.is_some() { client_port.unwrap_or(CLIENT_PORT) } else { 0 };
     Ok(TransportMessage { protocol, source_port, port: server.port.unwrap_or(0), icmp })
 }

@@ -1,10 +1,12 @@
 //! Leads the first packet of a connection from host to host, and evaluates it at each.
 //!
-//! A [`Route`] here is one possible way of the packet, with a [`Hop`] for each host. The [`Search`] is depth-first: `send` starts it, `host`
-//! tries each arriving interface, NAT target and path of one host, `pass` evaluates the packet there, and `network` finds the next host.
+//! A [`Route`] is one possible way of the packet, with a [`Hop`] for each host. The [`Search`] is depth-first: `send` starts it, `enter`
+//! tries each arriving interface, NAT target and path of one host, `pass` evaluates the packet there, and `next_host` continues the route.
 //!
 //! The network of a host decides about the interfaces. If the host has not described it, or has no route, every possible interface gives a
 //! route of its own.
+//!
+//! A *site* is an address with the host or workload that has it.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -109,18 +111,18 @@ impl<'t, 'q> Search<'t, 'q> {
         let destination = SocketAddr::new(self.to.address, self.question.message.port);
         match self.from.site {
             Some(Site { node, interface: Some(interface), is_workload: true, .. }) => {
-                self.host(node, Entry::Workload(interface), destination)
+                self.enter(node, Entry::Workload(interface), destination)
             }
-            Some(site) => self.host(&site.node, Entry::Process, destination),
-            None => self.network(destination),
+            Some(site) => self.enter(&site.node, Entry::Process, destination),
+            None => self.next_host(destination),
         }
     }
 
     /// Leads the packet to the next host, or ends the route if there is none. Each host is on a route only once.
-    fn network(&mut self, destination: SocketAddr) -> Result<(), TooMany> {
+    fn next_host(&mut self, destination: SocketAddr) -> Result<(), TooMany> {
         let is_new = |node: &&str| self.hops.iter().all(|hop| hop.node != *node);
         if let Some(via) = self.via.filter(is_new) {
-            return self.host(via, Entry::Network, destination);
+            return self.enter(via, Entry::Network, destination);
         }
 
         let chosen = self.to.site.filter(|_| destination.ip() == self.to.address);
@@ -139,7 +141,7 @@ impl<'t, 'q> Search<'t, 'q> {
         if next.is_empty() {
             return self.arrived();
         }
-        next.into_iter().try_for_each(|node| self.host(node, Entry::Network, destination))
+        next.into_iter().try_for_each(|node| self.enter(node, Entry::Network, destination))
     }
 
     /// The host that has the target of NAT as a pod or behind a bridge. Several hosts can have the same network there.
@@ -167,7 +169,7 @@ impl<'t, 'q> Search<'t, 'q> {
     }
 
     /// Tries each way of the packet through one host.
-    fn host(&mut self, node: &'t str, entry: Entry<'t>, destination: SocketAddr) -> Result<(), TooMany> {
+    fn enter(&mut self, node: &'t str, entry: Entry<'t>, destination: SocketAddr) -> Result<(), TooMany> {
         let asked = self.question.translated_to.filter(|_| self.translator == Some(node));
         let assumes_arrival =
             matches!(entry, Entry::Network) && self.given(node, &self.question.interface).is_none();
@@ -220,7 +222,7 @@ impl<'t, 'q> Search<'t, 'q> {
             new_source,
             evaluation,
         });
-        let result = if stays { self.arrived() } else { self.network(last) };
+        let result = if stays { self.arrived() } else { self.next_host(last) };
         self.hops.pop();
         result
     }
@@ -320,6 +322,7 @@ impl<'t, 'q> Search<'t, 'q> {
         let topology = &self.policy.topology;
         let protocol = self.question.message.protocol;
         let is_local = self.is_own(node, destination.ip());
+        // The connections of the host arrive at no interface, which the empty name stands for.
         let sent =
             Arrival { interface: Some(""), protocol, source: self.source_at(node), destination, is_local };
 
@@ -338,8 +341,8 @@ impl<'t, 'q> Search<'t, 'q> {
         last: IpAddr,
         target: Option<&NatTarget>,
     ) -> Vec<Path> {
-        let (topology, path) =
-            (&self.policy.topology, |leaving: Option<&str>| Path::between(arriving, leaving));
+        let topology = &self.policy.topology;
+        let path = |leaving: Option<&str>| Path::between(arriving, leaving);
         if let Some(workload) = topology.site(node, last).filter(|site| site.is_workload) {
             return vec![path(workload.interface.as_deref())];
         }
@@ -352,6 +355,7 @@ impl<'t, 'q> Search<'t, 'q> {
             return vec![path(None)];
         }
 
+        // The packet leaves the host. The NAT target, the question or the routes name the interface. Otherwise each candidate is tried.
         let sender = if arriving.is_none() { self.own_site(node, self.source_at(node)) } else { None };
         let network = self.routing(node, sender);
         let routed =

@@ -31,7 +31,8 @@ impl PreparedPolicy {
 
         let count = own.len();
         own.retain(|address| self.hosts_with(*address).all(|owner| owner == host));
-        if own.is_empty() || own.len() < count {
+        let had_shared_address = own.len() < count;
+        if own.is_empty() || had_shared_address {
             own.extend(site);
         }
         own
@@ -64,6 +65,7 @@ impl PreparedPolicy {
         texts.remove("");
         let selectors: Vec<Selector> = texts.iter().filter_map(|text| text.parse().ok()).collect();
 
+        // The selectors behind each `site-of:` that the rules use.
         let is_used = |set: &&ObjectMeta| selectors.iter().any(|selector| selector.matches(&set.labels));
         let sets = self
             .objects()
@@ -99,7 +101,8 @@ impl PreparedPolicy {
     /// What an answer assumes about the sites of the two ends.
     pub(super) fn site_notes(&self, route: &Route<'_>) -> Vec<String> {
         let [sender, .., receiver] = &route.hops[..] else { return Vec::new() };
-        let (from, to, mut notes) = (sender.node, receiver.node, Vec::new());
+        let (from, to) = (sender.node, receiver.node);
+        let mut notes = Vec::new();
         let source = receiver.evaluation.request.packet.source.ip();
         if route.hops.iter().any(|hop| hop.new_source.found.is_some()) {
             return notes;
@@ -133,7 +136,9 @@ impl PreparedPolicy {
 
     /// Whether NAT or a proxy hides the addresses of `host` from the member `from`.
     fn is_hidden(&self, host: &str, from: &str) -> bool {
-        let both = self.topology.visibility(host).zip(self.topology.visibility(from));
-        host != from && both.is_some_and(|(own, other)| !own.is_known_to(other))
+        match (self.topology.visibility(host), self.topology.visibility(from)) {
+            (Some(own), Some(other)) => host != from && !own.is_known_to(other),
+            _ => false,
+        }
     }
 }

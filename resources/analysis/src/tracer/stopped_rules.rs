@@ -78,6 +78,7 @@ impl PreparedPolicy {
             network.forward_policies.retain(|policy| policy.family() == Family::V4);
         }
 
+        // The drops of forwarded connections. A NAT counts under the key of the policy that is derived from it.
         let mut by_policy: BTreeMap<ResourceKey, ForeignDrops<'_>> = BTreeMap::new();
         for nat in all_nat {
             let Some(keys) = Keys::of(&ResourceKey::global(Kind::NatPolicy, &nat.name)) else { continue };
@@ -88,6 +89,7 @@ impl PreparedPolicy {
             by_policy.entry(key.clone()).or_default().add(drops_of_rule(rule.clone(), &network));
         }
 
+        // The drops of the connections to published ports.
         let mut published: BTreeMap<&ResourceKey, ForeignDrops<'_>> = BTreeMap::new();
         for (key, rule) in rules.of_ports {
             let drops = network.foreign_drops_of_published(rule);
@@ -110,8 +112,8 @@ impl PreparedPolicy {
                 let Some(spec) = self.object(key).and_then(|object| object.policy()) else { continue };
                 let Some(rule) = spec.ingress.get(index) else { continue };
 
-                let is_meant = !rule.destination.interfaces.is_empty() || rule.options().past_docker;
-                if spec.apply_on_forward && is_meant && self.nat_source(key).is_none() {
+                let is_for_forwarding = !rule.destination.interfaces.is_empty() || rule.options().past_docker;
+                if spec.apply_on_forward && is_for_forwarding && self.nat_source(key).is_none() {
                     found.forwarded.push((key, rule));
                 } else if !spec.apply_on_forward && evaluator.scope().is_some() {
                     found.of_ports.push((key, rule));

@@ -2,6 +2,7 @@
 //!
 //! HostEndpoints name the addresses of their interfaces, or hosts report them. The description of a host's network adds
 //! the addresses that no selector finds. A [`Site`] is one such address with its owner, and is unrelated to the sites of `site-of:`.
+//! An attacker may control a *restricted* host, so what it says about itself is only a *claim*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -99,7 +100,9 @@ impl Topology {
 
     /// The same members, one of which has other ports for the cluster. `None` if the node is no member, or has these ports already.
     pub(super) fn with_cluster_ports(&self, node: &str, ports: &BTreeSet<u16>) -> Option<Topology> {
-        self.members.get(node).filter(|member| member.always_open.inbound != *ports)?;
+        if self.members.get(node)?.always_open.inbound == *ports {
+            return None;
+        }
 
         let mut members = BTreeMap::clone(&self.members);
         members.get_mut(node)?.always_open.inbound.clone_from(ports);
@@ -187,9 +190,9 @@ impl Topology {
         }
 
         // Only the first entry for an address of a node counts, so those with a known interface come first.
-        reported.iter().for_each(|(node, interface, address)| {
-            topology.add(node, Some(interface), address, Known::AsEndpoint)
-        });
+        for (node, interface, address) in reported.iter() {
+            topology.add(node, Some(interface), address, Known::AsEndpoint);
+        }
         endpoints.sort_by_key(|endpoint| match endpoint.spec.interface_name.as_str() {
             ANY_INTERFACE => 2,
             "" => 1,
@@ -202,10 +205,9 @@ impl Topology {
 
         for member in members.values() {
             topology.interfaces.entry(member.name.clone()).or_default();
-            member
-                .addresses
-                .iter()
-                .for_each(|address| topology.add(&member.name, None, *address, Known::AsMember));
+            for address in &member.addresses {
+                topology.add(&member.name, None, *address, Known::AsMember);
+            }
         }
 
         topology.add_described();
@@ -247,7 +249,9 @@ impl Topology {
             let described = member.network.links().find(|(_, net)| net.addr() == site.address);
             let reported = site.interface.as_deref().map(|name| (name, site.address.into()));
             let Some((interface, net)) = described.or(reported) else { continue };
-            if scopes.get(site.node.as_str()).unwrap_or(&unprotected).bridge(interface).is_none() {
+            let scope = scopes.get(site.node.as_str()).unwrap_or(&unprotected);
+            let is_guest_bridge = scope.bridge(interface).is_some();
+            if !is_guest_bridge {
                 continue;
             }
             // A claim must not take an address of the host out of the PolicyTests.
@@ -307,7 +311,9 @@ impl Topology {
         }
 
         let interfaces = self.interfaces.entry(node.to_owned()).or_default();
-        interfaces.extend(interface.filter(|_| !is_workload).map(str::to_owned));
+        if !is_workload && let Some(name) = interface {
+            interfaces.insert(name.to_owned());
+        }
         self.by_address.entry(address).or_default().push(self.sites.len());
         let interface = interface.map(str::to_owned);
         self.sites.push(Site {

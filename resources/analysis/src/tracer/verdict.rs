@@ -2,6 +2,7 @@
 //!
 //! If the routes agree, the answer shows one of them, with notes about what it assumes. Otherwise it has no verdict, and lists the choices
 //! with which the user can ask more precisely.
+//! A *half* of the answer says what one endpoint does with the packet.
 
 use std::collections::BTreeSet;
 
@@ -36,8 +37,9 @@ impl PreparedPolicy {
     pub fn verdict(&self, question: &Question) -> Result<Option<Verdict>, QuestionError> {
         let routes = self.routes(question, Steps::Omitted)?;
         let mut verdicts = routes.iter().map(Route::verdict);
-        let first = verdicts.next();
-        Ok(first.filter(|first| verdicts.all(|verdict| verdict == *first)))
+        let Some(first) = verdicts.next() else { return Ok(None) };
+        let all_agree = verdicts.all(|verdict| verdict == first);
+        Ok(all_agree.then_some(first))
     }
 
     /// All ways that the packet can take: at least one.
@@ -61,7 +63,9 @@ impl PreparedPolicy {
 
     /// Refuses misspelled names, and interfaces that the hosts on these routes do not have. A packet there would be allowed.
     pub(super) fn check_names(&self, question: &Question, routes: &[Route<'_>]) -> Result<(), QuestionError> {
-        if let (Some(via), None) = (&question.via, self.via(question)) {
+        if let Some(via) = &question.via
+            && self.via(question).is_none()
+        {
             return Err(QuestionError::new("via", unknown_host(via)));
         }
 
@@ -121,11 +125,17 @@ impl PreparedPolicy {
         }
 
         // A route with policy explains more than one without.
-        let shown = routes.iter().find(|route| !halves(self, route, false).is_empty()).unwrap_or(&routes[0]);
+        let meets_policy = |route: &&Route<'_>| {
+            let each_rule = false;
+            !halves(self, route, each_rule).is_empty()
+        };
+        let shown = routes.iter().find(meets_policy).unwrap_or(&routes[0]);
         answer.verdict = Some(verdicts[0]);
         answer.halves = halves(self, shown, question.each_rule);
         if question.each_rule {
-            answer.halves.iter_mut().for_each(|half| self.add_rules(half));
+            for half in &mut answer.halves {
+                self.add_rules(half);
+            }
         }
 
         answer.add_notes(distinct(routes.iter().flat_map(|route| &route.hops).filter_map(translation_note)));
@@ -136,7 +146,9 @@ impl PreparedPolicy {
 
         self.note_way(&mut answer, question, shown);
         self.note_limits(&mut answer, shown);
-        answer.add_notes(meets_no_host.then_some(NO_HOST));
+        if meets_no_host {
+            answer.note(NoteKind::Other, NO_HOST);
+        }
         answer
     }
 
@@ -208,7 +220,7 @@ impl PreparedPolicy {
             return None;
         }
 
-        let is_by_others = |network: &HostNetwork| {
+        let other_program_masquerades = |network: &HostNetwork| {
             self.hosts_with(route.from).next().is_none()
                 && network.links().any(|(_, net)| net.contains(&route.from))
                 && changes_source(network, question.message, route.from, route.to)
@@ -216,7 +228,7 @@ impl PreparedPolicy {
 
         let (gateway, _) = self.topology.trusted_networks().find(|(node, network)| {
             route.hops.iter().all(|hop| hop.node != *node)
-                && (is_by_others(network)
+                && (other_program_masquerades(network)
                     || (route.verdict() == Verdict::Deny && masquerades(network, route)))
         })?;
 

@@ -307,7 +307,8 @@ pub(crate) fn service(protocol: u8, port: u16) -> String {
 impl Decision {
     /// What has decided in an evaluation.
     pub fn of(verdict: Outcome, evaluation: &Evaluation<'_>) -> Decision {
-        match evaluation.decided_by().and_then(|stage| steps(stage, false).pop()) {
+        let each_rule = false;
+        match evaluation.decided_by().and_then(|stage| steps(stage, each_rule).pop()) {
             Some(step) => Decision {
                 verdict,
                 tier: step.tier,
@@ -373,10 +374,17 @@ impl fmt::Display for Decision {
                 (None, tier) => formatter.write_str(tier.as_deref().unwrap_or_default()),
             };
         };
-        [&self.tier, namespace].into_iter().flatten().try_for_each(|part| write!(formatter, "{part}/"))?;
+        for part in [&self.tier, namespace].into_iter().flatten() {
+            write!(formatter, "{part}/")?;
+        }
         formatter.write_str(name)?;
-        self.rule.iter().try_for_each(|rule| write!(formatter, " rule {rule}"))?;
-        self.check.iter().try_for_each(|check| write!(formatter, ", {check}"))
+        if let Some(rule) = self.rule {
+            write!(formatter, " rule {rule}")?;
+        }
+        if let Some(check) = &self.check {
+            write!(formatter, ", {check}")?;
+        }
+        Ok(())
     }
 }
 
@@ -419,6 +427,7 @@ impl Flow {
         let is_noise = self.decision.is(Check::ConnectionTracking)
             || self.decision.is(Check::Cluster)
             || (self.key.destination.is_multicast() && !has_no_ports(self.key.protocol));
+        // `false` sorts first, so each of these properties moves a flow down the list. An earlier one weighs more.
         let group = (
             self.is_broadcast,
             self.is_scan,
@@ -512,9 +521,15 @@ impl HostTraffic {
         // Keep the ports with the most packets. `least` is the count of the last port that fits, and `room` limits the ports with that count.
         let mut counts: Vec<u64> = self.scans.ports.values().copied().collect();
         counts.sort_unstable();
-        let (least, mut room) = (counts.iter().rev().nth(LISTED_MAX - 1).copied().unwrap_or(0), LISTED_MAX);
-        self.scans.ports.retain(|_, count| {
-            *count > least || (*count == least && room.checked_sub(1).inspect(|left| room = *left).is_some())
-        });
+        let least = counts.iter().rev().nth(LISTED_MAX - 1).copied().unwrap_or(0);
+        let mut room = LISTED_MAX;
+        for (port, count) in std::mem::take(&mut self.scans.ports) {
+            if count > least {
+                self.scans.ports.insert(port, count);
+            } else if count == least && room > 0 {
+                room -= 1;
+                self.scans.ports.insert(port, count);
+            }
+        }
     }
 }

@@ -84,17 +84,17 @@ fn is_forwarded_for_others(state: &PreparedPolicy, PacketAt { host, packet }: &P
 }
 
 fn unblock(block: &AnyResource) -> Option<Candidate> {
-    let mut unblock = UnblockSpec::default();
+    let mut target = UnblockSpec::default();
     let command = if let Some(list) = block.meta().labels.get(LIST) {
-        unblock.list = Some(list.clone());
+        target.list = Some(list.clone());
         quoted_words(["unblock", "--list", list])
     } else {
         let net = net_text(&single_net(block)?);
-        unblock.addresses.push(net.clone());
+        target.addresses.push(net.clone());
         quoted_words(["unblock", &net])
     };
 
-    let spec = CommandSpec { unblock: Some(unblock), ..CommandSpec::default() };
+    let spec = CommandSpec { unblock: Some(target), ..CommandSpec::default() };
     Some(Candidate { remedy: Remedy::new(RemedyKind::Unblock, command), spec })
 }
 
@@ -143,9 +143,9 @@ fn missing_rules(
 ) -> Option<Vec<RuleSpec>> {
     let places = Places::new(state);
     let client = packet.source.ip();
-    let is_balanced =
+    let is_to_balancer =
         stage == Stage::ForwardIngress && packet.translated_to.is_some() && state.is_protected(host);
-    let server = if stage == Stage::Published || is_balanced {
+    let server = if stage == Stage::Published || is_to_balancer {
         packet.destination
     } else {
         packet.final_destination()
@@ -165,7 +165,7 @@ fn missing_rules(
             };
             Some(servers.into_iter().map(outgoing).collect())
         }
-        Stage::ForwardIngress if !is_balanced => {
+        Stage::ForwardIngress if !is_to_balancer => {
             let clients = places.or_address(host, client);
             let servers = places.or_address(host, server.ip());
             Some(vec![RuleSpec {
@@ -179,7 +179,7 @@ fn missing_rules(
             }])
         }
         Stage::Input | Stage::Published | Stage::ForwardIngress => {
-            let address = is_balanced.then(|| vec![server.ip().to_string()]);
+            let address = is_to_balancer.then(|| vec![server.ip().to_string()]);
             let rule = RuleSpec { to: Some(vec![own_name(state, host)?]), address, ..rule };
             let incoming = |Peer { names, on }| RuleSpec { from: names, on, ..rule.clone() };
             Some(peers(state, &places, host, client, None).into_iter().map(incoming).collect())
@@ -220,6 +220,7 @@ fn own_name(state: &PreparedPolicy, host: &str) -> Option<String> {
         matches!(object, AnyResource::HostEndpoint(endpoint) if endpoint.spec.node == host && !endpoint.is_protected())
     });
 
+    // Labels can name the endpoint only if the host has exactly one.
     match (state.is_protected(host), from_yaml.next(), from_yaml.next()) {
         (true, ..) => Some(host.to_owned()),
         (false, Some(only), None) if !only.meta().labels.is_empty() => {

@@ -23,9 +23,11 @@ const SERVICE_PORTS_MAX: usize = 8;
 
 /// The way of a denied flow from its host on. It is empty if the way is not known.
 pub fn flow_way(state: &PreparedPolicy, flow: &Flow) -> Vec<PacketAt> {
-    let way = state.has_host(&flow.host).then(|| denied_way(state, flow)).flatten();
+    if !state.has_host(&flow.host) {
+        return Vec::new();
+    }
 
-    way.unwrap_or_default()
+    denied_way(state, flow).unwrap_or_default()
 }
 
 /// The most probable way on which the host of a flow denies it, from that host on. The state must know the host.
@@ -41,7 +43,9 @@ pub(super) fn denied_way(state: &PreparedPolicy, flow: &Flow) -> Option<Vec<Pack
 
     // The ways through a published port that leads to the recorded server.
     let mut translated = Vec::new();
-    if let Some(network) = state.network(&flow.host).filter(|_| flow.direction == Direction::Forwarded) {
+    if flow.direction == Direction::Forwarded
+        && let Some(network) = state.network(&flow.host)
+    {
         let ways_of = |key| routed_ways(state, flow, key).iter().find(has_recorded_cause).cloned();
         let dialled = dialled_keys(network, flow.key);
         translated.extend(dialled.iter().copied().filter_map(ways_of));
@@ -96,8 +100,8 @@ fn dialled_keys(network: &HostNetwork, key: Key) -> Vec<Key> {
 
     // The forward of a whole address keeps the port, and lists none as published.
     let of_whole_address =
-        (!network.own_nat.is_empty()).then(|| at_own_address(network, &arriving, key, port));
-    let dialled = dialled.chain(of_whole_address.flatten());
+        if network.own_nat.is_empty() { None } else { at_own_address(network, &arriving, key, port) };
+    let dialled = dialled.chain(of_whole_address);
 
     // A service of Kubernetes can have several outer addresses, which the caller must tell apart. Otherwise the first one is enough.
     let count = if network.has_kubernetes_rules && !is_from_pod { SERVICE_PORTS_MAX } else { 1 };
@@ -117,7 +121,7 @@ fn at_own_address(network: &HostNetwork, arriving: &[&str], key: Key, port: u16)
     let leads_to_server = |dialled: &Key| {
         let received = arriving
             .iter()
-            .map(|name| network.receive(name, message(*dialled), key.source, dialled.destination));
+            .map(|name| network.receive(name, first_message(*dialled), key.source, dialled.destination));
         received
             .flat_map(|received| received.packets)
             .any(|packet| packet.translated_to.is_some_and(|to| to.ip() == key.destination))
@@ -127,7 +131,7 @@ fn at_own_address(network: &HostNetwork, arriving: &[&str], key: Key, port: u16)
 
 /// The ways that the routes give to a connection with this `key`. Each begins at the flow's host, and has the flow's direction there.
 pub(super) fn routed_ways(state: &PreparedPolicy, flow: &Flow, key: Key) -> Vec<Vec<PacketAt>> {
-    let message = message(key);
+    let message = first_message(key);
     let Ok(mut question) = Question::new(&message.client(key.source), &message.server(key.destination))
     else {
         return Vec::new();
@@ -169,14 +173,14 @@ fn at_any_interface(flow: &Flow) -> PacketAt {
         Direction::Outgoing => Path::between(None, any),
         Direction::Forwarded => Path::between(any, any),
     };
-    let message = message(flow.key);
+    let message = first_message(flow.key);
     let server = SocketAddr::new(flow.key.destination, message.port);
 
     PacketAt { host: flow.host.clone(), packet: message.first_packet(path, flow.key.source, server) }
 }
 
 /// The protocol and the ports of the first packet of a flow. The record lacks the client's port, so a usual one takes its place.
-fn message(Key { protocol, port, .. }: Key) -> TransportMessage {
+fn first_message(Key { protocol, port, .. }: Key) -> TransportMessage {
     match (protocol, u8::try_from(port)) {
         (ICMP | ICMP_V6, Ok(r#type)) => TransportMessage {
             protocol,

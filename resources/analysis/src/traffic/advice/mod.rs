@@ -146,7 +146,8 @@ impl<'a> Adviser<'a> {
             if commands.len() == COMMANDS_MAX {
                 return None;
             }
-            let (command, after) = self.remove(&denial, changed.as_ref().unwrap_or(state), packets, yaml)?;
+            let (command, after) =
+                self.remove_denial(&denial, changed.as_ref().unwrap_or(state), packets, yaml)?;
             commands.push(command);
             changed = Some(after);
         }
@@ -157,7 +158,7 @@ impl<'a> Adviser<'a> {
     }
 
     /// The first command that removes a denial, and the state after it.
-    fn remove(
+    fn remove_denial(
         &self,
         denial: &Denial<'_>,
         state: &PreparedPolicy,
@@ -184,11 +185,14 @@ impl<'a> Adviser<'a> {
         state: &PreparedPolicy,
         after: &PreparedPolicy,
     ) -> Option<(Remedy, PreparedPolicy)> {
-        let stop = |state: &PreparedPolicy| state.foreign_drop(&at.host, &at.packet);
-        stop(after).filter(ForeignDrop::is_policy_of_docker)?;
+        let foreign_drop = |state: &PreparedPolicy| state.foreign_drop(&at.host, &at.packet);
+        let docker_drops = foreign_drop(after).as_ref().is_some_and(ForeignDrop::is_policy_of_docker);
+        if !docker_drops {
+            return None;
+        }
 
         let candidate = plain.with_past_docker()?;
-        let after = self.plan(state, &candidate.spec).filter(|after| stop(after).is_none())?;
+        let after = self.plan(state, &candidate.spec).filter(|after| foreign_drop(after).is_none())?;
         Some((candidate.remedy, after))
     }
 
