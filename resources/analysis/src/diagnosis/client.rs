@@ -98,11 +98,11 @@ impl<'a> Diagnosis<'a> {
 
         for flow in facts.drops.iter().filter(|flow| flow.key.source == client) {
             let by = flow.decision.foreign.as_deref();
-            let is_named = |by: &ForeignDrop| {
+            let is_listed_ban = |by: &ForeignDrop| {
                 bans.iter().any(|ban| (&ban.by.table, ban.by.handle) == (&by.table, by.handle))
             };
 
-            if !by.is_some_and(is_named) {
+            if !by.is_some_and(is_listed_ban) {
                 found.push(sentence(
                     self.cause_of(flow),
                     format!("its connections to {}", flow.key.service()),
@@ -121,6 +121,8 @@ impl<'a> Diagnosis<'a> {
         let is_in_ban = |port: u16| {
             ban.ports().is_empty() || ban.ports().iter().any(|(first, last)| (*first..=*last).contains(&port))
         };
+
+        // The published ports that the ban names, but whose connections it can miss.
         let published = self.policy.network(host).into_iter().flat_map(HostNetwork::published);
         let missed = published.filter(|one| {
             let has_banned_target = ban.hook == BanHook::Forward && is_in_ban(one.target_port);

@@ -91,11 +91,13 @@ impl<'a> UnmetNeeds<'a> {
         let networks = prepared.hosts().map(|host| (host, prepared.network(host))).collect();
         let mut search = Search { networks, lacking: BTreeMap::new(), found: Vec::new() };
 
+        // First the needs of NAT. The key is the name of a NAT with one of its needs, and the value is that NAT with its hosts.
         let mut hosts_of_nat: BTreeMap<(&String, Need), (&Nat, BTreeSet<&str>)> = BTreeMap::new();
         for (host, network) in &search.networks {
             for nat in network.iter().flat_map(|network| &network.own_nat) {
                 for need in needs_of_nat(nat) {
-                    hosts_of_nat.entry((&nat.name, need)).or_insert((nat, BTreeSet::new())).1.insert(host);
+                    let (_, hosts) = hosts_of_nat.entry((&nat.name, need)).or_insert((nat, BTreeSet::new()));
+                    hosts.insert(host);
                 }
             }
         }
@@ -106,6 +108,7 @@ impl<'a> UnmetNeeds<'a> {
             }
         }
 
+        // Then the needs of `allow` and `deny`.
         let policies = prepared.of_kind(Kind::GlobalNetworkPolicy).filter(|policy| !policy.meta().is_derived);
         let with_needs =
             policies.flat_map(|policy| needs_of_policy(policy).into_iter().map(move |need| (policy, need)));
@@ -139,9 +142,10 @@ impl<'a> UnmetNeeds<'a> {
     /// than the stored one.
     pub(super) fn of_host(&self, host: &str, network: &HostNetwork, port: Option<u16>) -> Vec<PortRemark> {
         let is_news = |unmet: &&Unmet<'_>| {
+            let is_shown_in_table = unmet.nat.is_none() && matches!(unmet.need, Need::Interface(_));
             unmet.hosts.contains(host)
                 && unmet.need.is_missing_in(network)
-                && (unmet.nat.is_some() || !matches!(unmet.need, Need::Interface(_)))
+                && !is_shown_in_table
                 && port.is_none_or(|port| !unmet.is_masquerading() && unmet.has_port(port))
         };
         let remark =
@@ -201,7 +205,8 @@ impl<'a> Search<'a> {
         let has_other_hosts = hosts.len() < of_rule.len();
 
         // A host whose network is not known may have the address.
-        let is_unmet = !hosts.is_empty() && (!need.can_float() || !has_other_hosts);
+        let may_be_met_elsewhere = need.can_float() && has_other_hosts;
+        let is_unmet = !hosts.is_empty() && !may_be_met_elsewhere;
         if is_unmet {
             self.found.push(Unmet { object, nat, need, hosts, has_other_hosts });
         }
@@ -214,10 +219,11 @@ impl<'a> Search<'a> {
             let (lacking, others): (Vec<_>, Vec<_>) =
                 known.partition(|(_, network)| need.is_missing_in(network));
 
-            if others.is_empty() || !need.can_float() {
-                lacking.into_iter().map(|(host, _)| host).collect()
-            } else {
+            let is_met_elsewhere = need.can_float() && !others.is_empty();
+            if is_met_elsewhere {
                 BTreeSet::new()
+            } else {
+                lacking.into_iter().map(|(host, _)| host).collect()
             }
         })
     }

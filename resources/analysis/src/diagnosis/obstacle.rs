@@ -52,7 +52,7 @@ pub(super) enum ObstacleCause<'a> {
 impl<'a> Diagnosis<'a> {
     /// The first filter on the way that drops the connection, and then the socket if that refuses it.
     pub(super) fn obstacles(&self, way: &'a [PacketAt]) -> Vec<Obstacle<'a>> {
-        let filter = way.iter().find_map(|at| Some(Obstacle { at, cause: self.filter(at)? }));
+        let filter = way.iter().find_map(|at| Some(Obstacle { at, cause: self.drop_cause(at)? }));
         let socket = way
             .last()
             .and_then(|at| Some(Obstacle { at, cause: ObstacleCause::Unserved(self.unserved(at)?) }));
@@ -109,14 +109,15 @@ impl<'a> Diagnosis<'a> {
     }
 
     /// What drops the packet at one host. Causes that are certain come before a recent drop.
-    fn filter(&self, at: &PacketAt) -> Option<ObstacleCause<'a>> {
+    fn drop_cause(&self, at: &PacketAt) -> Option<ObstacleCause<'a>> {
         let PacketAt { host, packet } = at;
         if let Some(by) = self.policy.foreign_drop(host, packet) {
             return Some(ObstacleCause::ChainPolicy(by));
         }
 
         let facts = self.facts.get(host)?;
-        let recent = || facts.drops.iter().find(|flow| is_of(flow, packet)).map(|flow| self.cause_of(flow));
+        let recent =
+            || facts.drops.iter().find(|flow| is_flow_of(flow, packet)).map(|flow| self.cause_of(flow));
         let route =
             || facts.rejected_routes.get(&packet.source.ip()).copied().map(ObstacleCause::RejectedRoute);
 
@@ -131,6 +132,7 @@ impl<'a> Diagnosis<'a> {
     ) -> Option<ObstacleCause<'a>> {
         // A predicted problem can concern a part of a rule, so only the policy of its chain says which packets it stops.
         let mut observed = facts.drop_problems.iter().filter(|problem| !problem.is_predicted).peekable();
+        // Return before the packet is evaluated if the host has observed no problem.
         observed.peek()?;
 
         let named = self.policy.evaluator(host).named_connections(packet)?;
@@ -210,7 +212,7 @@ pub(super) fn advice_for_ban(by: &ForeignDrop, host: &str, client: IpAddr) -> Me
 }
 
 /// Whether a recorded flow is that of this packet. The rules for forwarded packets record a flow after its translation, and all others before it.
-fn is_of(flow: &Flow, packet: &Packet) -> bool {
+fn is_flow_of(flow: &Flow, packet: &Packet) -> bool {
     let server = (flow.key.destination, flow.key.port).into();
 
     (flow.key.source, flow.key.protocol) == (packet.source.ip(), packet.protocol)

@@ -89,12 +89,12 @@ impl OpenedPorts {
     /// One warning for each program that listens on one of the ports, but where no client reaches it. A port without a program gets
     /// none, because a rule often comes before its service.
     pub fn warnings(&self, facts: &Facts) -> Vec<CommandWarning> {
+        // Several rules can open the same protocol and port on one host. It is enough that the clients of one reach the program.
         let mut by_place: BTreeMap<(&String, (u8, u16)), Vec<&OpenedPort>> = BTreeMap::new();
         for opened in &self.0 {
-            opened
-                .hosts
-                .iter()
-                .for_each(|host| by_place.entry((host, opened.service)).or_default().push(opened));
+            for host in &opened.hosts {
+                by_place.entry((host, opened.service)).or_default().push(opened);
+            }
         }
 
         let warning = |((host, service), rules): ((&String, (u8, u16)), Vec<&OpenedPort>)| {
@@ -156,7 +156,8 @@ pub fn host_remarks(
         let rows = Vec::from_iter(rows.filter(|row| row.target.ports.contains(protocol, port)));
         let leads_elsewhere = rows.iter().any(|row| !row.access.nat_targets().is_empty());
         let is_open = rows.iter().any(|row| !row.access.admitted.is_nobody());
-        if leads_elsewhere || (asked.is_none() && !rows.iter().any(|row| is_opened_by_name(row))) {
+        let is_of_interest = asked.is_some() || rows.iter().any(|row| is_opened_by_name(row));
+        if leads_elsewhere || !is_of_interest {
             continue;
         }
 
@@ -217,6 +218,7 @@ fn selected_hosts(prepared: &PreparedPolicy, policy: &AnyResource, own: &str) ->
     };
 
     let mut hosts = Vec::from_iter(prepared.hosts_selected_by(&selector));
+    // The own host comes first, so that the limit does not cut it off.
     hosts.sort_by_key(|host| *host != own);
     hosts.into_iter().take(HOSTS_MAX).map(str::to_owned).collect()
 }

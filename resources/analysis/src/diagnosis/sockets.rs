@@ -33,7 +33,8 @@ impl<'a> Unserved<'a> {
         let on_port = listeners.into_iter().filter(|one| (one.protocol, one.port) == (protocol, port));
         let elsewhere = Vec::from_iter(on_port);
 
-        (!elsewhere.iter().any(|listener| serves(listener))).then_some(Unserved { protocol, port, elsewhere })
+        let is_served = elsewhere.iter().any(|listener| serves(listener));
+        if is_served { None } else { Some(Unserved { protocol, port, elsewhere }) }
     }
 
     pub(super) fn has_program(&self) -> bool {
@@ -71,7 +72,7 @@ impl fmt::Display for Unserved<'_> {
     }
 }
 
-/// The socket for which a packet is, if its host must have one.
+/// The address and port at which the host needs a socket for this packet. `None` unless it is TCP or UDP and ends at the host.
 pub(super) fn server_of(packet: &Packet) -> Option<SocketAddr> {
     let ends_here = matches!(packet.path, Path::In { .. } | Path::Loopback);
 

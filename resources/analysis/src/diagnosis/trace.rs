@@ -24,7 +24,7 @@ impl<'a> Diagnosis<'a> {
     /// Adds what the hosts have reported by themselves. `ways` are those of the question.
     pub fn add_reported(&self, ways: &'a [Vec<PacketAt>], answer: &mut Answer) {
         if answer.verdict == Some(Verdict::Allow) {
-            self.add_obstacles(ways, answer, is_in_pipe);
+            self.add_obstacles(ways, answer, is_note_for_scripts);
         }
     }
 
@@ -35,11 +35,10 @@ impl<'a> Diagnosis<'a> {
 
         match answer.verdict {
             Some(Verdict::Allow) => {
-                self.add_obstacles(ways, answer, |cause| !is_in_pipe(cause));
-                ways.iter()
-                    .flatten()
-                    .filter_map(|at| self.limit(at))
-                    .for_each(|text| remark(answer, NoteKind::Other, text));
+                self.add_obstacles(ways, answer, |cause| !is_note_for_scripts(cause));
+                for text in ways.iter().flatten().filter_map(|at| self.limit(at)) {
+                    remark(answer, NoteKind::Other, text);
+                }
                 for text in ways.iter().flatten().flat_map(|at| self.missing_modules(at)) {
                     remark(answer, NoteKind::FurtherObstacle, text);
                 }
@@ -49,8 +48,9 @@ impl<'a> Diagnosis<'a> {
                 self.add_unknown_ends(ways, answer);
             }
             Some(Verdict::Deny) => {
-                let of_all_ways = Option::<Vec<_>>::from_iter(ways.iter().map(|way| self.beside_rules(way)));
-                if let Some(first) = of_all_ways.iter().flatten().next() {
+                // This is `None` unless each way has an obstacle.
+                let of_all_ways: Option<Vec<_>> = ways.iter().map(|way| self.beside_rules(way)).collect();
+                if let Some(first) = of_all_ways.unwrap_or_default().first() {
                     remark(answer, NoteKind::FurtherObstacle, format!("A rule alone will not help: {first}"));
                 }
             }
@@ -77,12 +77,12 @@ impl<'a> Diagnosis<'a> {
         is_wanted: fn(&ObstacleCause<'_>) -> bool,
     ) {
         let by_way = Vec::from_iter(ways.iter().map(|way| self.obstacles(way)));
-        let has = |obstacles: &[Obstacle<'_>], at_socket| {
-            obstacles.iter().any(|one| is_at_socket(one) == at_socket)
+        let has_alike = |obstacles: &[Obstacle<'_>], other: &Obstacle<'_>| {
+            obstacles.iter().any(|one| is_at_socket(one) == is_at_socket(other))
         };
 
         for obstacle in by_way.iter().flatten().filter(|obstacle| is_wanted(&obstacle.cause)) {
-            let ends_all_ways = by_way.iter().all(|obstacles| has(obstacles, is_at_socket(obstacle)));
+            let ends_all_ways = by_way.iter().all(|obstacles| has_alike(obstacles, obstacle));
 
             for (kind, note) in self.notes_of(obstacle, ends_all_ways) {
                 let note = note.printable();
@@ -90,7 +90,7 @@ impl<'a> Diagnosis<'a> {
                     answer.remarks.retain(|remark| remark.kind != NoteKind::OnlyOwnRules);
                 }
 
-                if !is_in_pipe(&obstacle.cause) {
+                if !is_note_for_scripts(&obstacle.cause) {
                     remark(answer, kind, note.for_people());
                 } else if !answer.notes.contains(&note.to_string()) {
                     answer.note(kind, note);
@@ -113,7 +113,7 @@ impl<'a> Diagnosis<'a> {
         } else {
             format!(" from {} to {}", packet.source.ip(), packet.destination.ip())
         };
-        let kind = if is_in_pipe(cause) { NoteKind::ForeignDrop } else { NoteKind::Obstacle };
+        let kind = if is_note_for_scripts(cause) { NoteKind::ForeignDrop } else { NoteKind::Obstacle };
         let mut notes = vec![(kind, format!("{host} allows the connection{way}, but {cause}").into())];
 
         if matches!(cause, ObstacleCause::SameRule { .. }) {
@@ -198,19 +198,17 @@ impl<'a> Diagnosis<'a> {
             );
         }
 
-        for scope in answer
-            .remarks
-            .iter_mut()
-            .filter(|remark| is_beyond_hosts && remark.kind == NoteKind::OnlyOwnRules)
-        {
-            "not evaluated: other nftables tables, firewalls between the hosts, and whether the server listens"
-                .clone_into(&mut scope.text);
+        if is_beyond_hosts {
+            for scope in answer.remarks.iter_mut().filter(|remark| remark.kind == NoteKind::OnlyOwnRules) {
+                "not evaluated: other nftables tables, firewalls between the hosts, and whether the server listens"
+                    .clone_into(&mut scope.text);
+            }
         }
     }
 }
 
-/// Whether the released text in a pipe has a note for this cause.
-fn is_in_pipe(cause: &ObstacleCause<'_>) -> bool {
+/// Whether this cause is among the notes that scripts get. The other causes are only remarks.
+fn is_note_for_scripts(cause: &ObstacleCause<'_>) -> bool {
     matches!(cause, ObstacleCause::ChainPolicy(_) | ObstacleCause::SameRule { .. })
 }
 

@@ -41,6 +41,7 @@ impl Connections {
 
     pub(super) fn text(&self, host_with: HostWith<'_>) -> String {
         let mut rows = Vec::from_iter(&self.0);
+        // The rows for most ports come first, and make those of DHCP and IGMP redundant.
         if self.0.keys().any(Row::has_most_ports) {
             rows.retain(|(row, _)| !row.ports.iter().all(is_housekeeping));
             rows.sort_by_key(|(row, _)| !row.has_most_ports());
@@ -113,12 +114,12 @@ fn peers_text(mut peers: Peers, host_with: HostWith<'_>) -> String {
     }
 
     for part in &mut peers.0 {
+        // Take the single addresses of hosts out of the unnamed groups, and put the names of these hosts at the front.
         let mut hosts = BTreeSet::new();
         for group in part.addresses.only.iter_mut().filter(|group| group.name.is_none()) {
             for net in std::mem::take(&mut group.nets) {
-                if net.prefix_len() == net.max_prefix_len()
-                    && let Some(host) = host_with(net.addr())
-                {
+                let is_single_address = net.prefix_len() == net.max_prefix_len();
+                if is_single_address && let Some(host) = host_with(net.addr()) {
                     hosts.insert(host);
                 } else {
                     group.nets.push(net);

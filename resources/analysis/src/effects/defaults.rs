@@ -82,7 +82,7 @@ fn without_hosts(policy: &ResourceKey, connections: &Connections, cluster: &Prep
 
 /// One warning for each `deny --out` whose connections the guests can still open.
 pub(super) fn uncovered_guests(findings: &Findings, cluster: &PreparedPolicy) -> Vec<Message> {
-    let mut by_ends = BTreeMap::new();
+    let mut by_flags = BTreeMap::new();
     for (finding, connections) in findings {
         let Finding::Guests { policy, bridge } = finding else { continue };
         let Some(rule) = cluster.object(policy).and_then(RuleId::of_policy) else { continue };
@@ -91,7 +91,7 @@ pub(super) fn uncovered_guests(findings: &Findings, cluster: &PreparedPolicy) ->
 
         // The arguments after the verb and the ports, so that rules for different ports share a warning.
         let flags = rule.arguments().split_off(2);
-        let guests = by_ends.entry(flags).or_insert_with(|| Guests {
+        let guests = by_flags.entry(flags).or_insert_with(|| Guests {
             rule,
             ports: BTreeSet::new(),
             bridges: BTreeSet::new(),
@@ -103,7 +103,7 @@ pub(super) fn uncovered_guests(findings: &Findings, cluster: &PreparedPolicy) ->
     }
 
     let mut warnings = Vec::new();
-    for guests in by_ends.into_values() {
+    for guests in by_flags.into_values() {
         let names = StableNames::of(guests.hosts.iter().filter_map(|host| cluster.network(host)));
         warnings.extend(names.replace(&guests.bridges).into_iter().filter_map(|end| guests.warning(end)));
     }
@@ -125,6 +125,8 @@ impl Guests<'_> {
         };
 
         let RuleCommand::Deny(mut rule) = outgoing.to_command() else { return None };
+
+        // Turn `deny --out` into `deny --forward`. Its interfaces become the leaving ones, and the guests' bridges the arriving ones.
         rule.out = false;
         rule.forward = true;
         rule.from = clients.peers();

@@ -75,6 +75,7 @@ impl<'a> Judge<'a> {
             return Vec::new();
         }
 
+        // First the findings that do not need a changed verdict.
         let after = self.after.explain(packet);
         let mut findings = Vec::from_iter(stated.iter().flat_map(|rule| self.shortfalls(rule, &after, cell)));
         if stated.iter().any(|rule| self.statement.written.contains(rule.policy)) {
@@ -95,9 +96,12 @@ impl<'a> Judge<'a> {
                 findings.extend(self.side_effect(&explain(self.before, cell.before), &after, cell));
             }
 
+            // If a rule of the command decides, it can have taken the packet from earlier rules.
             let of_command = |rule: &&MatchingRule<'_>| self.statement.rules.contains_key(rule.policy);
             let deciding = stated.iter().filter(of_command).find(|rule| Some(rule.policy) == after.policy());
-            findings.extend(deciding.into_iter().flat_map(|rule| self.overruled(rule, packet)));
+            if let Some(rule) = deciding {
+                findings.extend(self.overruled(rule, packet));
+            }
         }
 
         findings.sort();
@@ -128,10 +132,11 @@ impl<'a> Judge<'a> {
         let has_its_verdict = allows == (after.verdict == Verdict::Allow);
         let finding = match (claim, has_its_verdict) {
             (Some(Claim::Added { sets_option }), true) => {
-                match self.other_option(rule, after, *sets_option) {
-                    None => return self.leftovers(rule, after, cell),
-                    finding => finding,
+                let other_option = self.other_option(rule, after, *sets_option);
+                if other_option.is_none() {
+                    return self.leftovers(rule, after, cell);
                 }
+                other_option
             }
             (Some(Claim::Added { .. }), false)
                 if allows && after.reason != Reason::Rule && self.prepares_pods(rule) =>
@@ -233,7 +238,8 @@ impl<'a> Judge<'a> {
 
     /// The rules that lose this packet to another policy, where one of the two policies is written in YAML.
     fn conflicts(&self, after: &Explanation<'_>, packet: &Packet) -> Vec<Finding> {
-        let matching = self.after.matching_rules(packet, |_| true);
+        let any_policy = |_: &ResourceKey| true;
+        let matching = self.after.matching_rules(packet, any_policy);
         let is_written = |rule: &MatchingRule<'_>| self.statement.written.contains(rule.policy);
         let losing_action = if after.verdict == Verdict::Allow { Action::Deny } else { Action::Allow };
 
@@ -324,14 +330,14 @@ impl<'a> Judge<'a> {
         }
 
         let cause = self.cause(before, after, cell);
-        let is_setting = match &cause {
+        let is_caused_by_setting = match &cause {
             ChangeCause::RuleEnds(policy) | ChangeCause::RuleBegins(policy) => {
                 self.is_setting_of_protect(policy)
             }
             ChangeCause::OtherRule(_) | ChangeCause::EndOfTier(_) => false,
             ChangeCause::Other => true,
         };
-        if is_setting && self.statement.names_settings_of(self.host) {
+        if is_caused_by_setting && self.statement.names_settings_of(self.host) {
             return None;
         }
         Some(Finding::SideEffect { verdict: after.verdict, cause })
@@ -406,8 +412,9 @@ impl<'a> Judge<'a> {
         .collect()
     }
 
-    /// Whether a Deny for other clients also has a host that an Allow names. That Allow is not narrower than a Deny for a network if
-    /// one of its hosts has an address in another network.
+    /// Whether a Deny that is meant for other clients also matches a host that an Allow names.
+    ///
+    /// `is_exception` can miss this case. If one of the Allow's hosts has an address outside the Deny's network, the Allow is not narrower.
     fn catches_host(&self, allow: &MatchingRule<'_>, deny: &MatchingRule<'_>, packet: &Packet) -> bool {
         let is_from_host = matches!(packet.path, Path::In { .. })
             && self.cluster.hosts_with(packet.source.ip()).next().is_some();

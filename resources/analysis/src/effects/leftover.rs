@@ -3,6 +3,8 @@
 //! * A wider rule stays: `allow 80/tcp --from 10.0.0.7` restricts nothing beside an older `allow 80/tcp`.
 //! * A default of the host stays, such as the failsafe port of SSH or open forwarding.
 //! * The containers and virtual machines of the host can still open the connections that a `deny --out` denies to the host itself.
+//!
+//! Each of these is a *leftover*. A *stranger* is a client in the internet that no rule names.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -36,7 +38,9 @@ impl Judge<'_> {
 
         // A rule with an option or another translation has an effect beside a wider one.
         let has_option = rule.options().limit.is_some() || rule.options().rejects;
-        if has_option || self.before.verdict(cell.before) != after.verdict || self.changes_translation(cell) {
+        let has_effect =
+            has_option || self.before.verdict(cell.before) != after.verdict || self.changes_translation(cell);
+        if has_effect {
             return findings;
         }
 
@@ -102,7 +106,8 @@ impl Judge<'_> {
         if wider.kind == Kind::Profile || (self.is_nat(rule.policy) && !self.is_nat(wider)) {
             return None;
         }
-        if protection::policies().iter().all(|shared| shared.key() != *wider) {
+        let is_default_of_protect = protection::policies().iter().any(|shared| shared.key() == *wider);
+        if !is_default_of_protect {
             return Some(stays(Verdict::Allow));
         }
 
@@ -140,6 +145,7 @@ impl Judge<'_> {
             _ => return None,
         };
 
+        // The setting is wider if it also admits a client that the rule does not mean.
         let is_further_client = |client: IpAddr| {
             let other = from_client(packet, client);
             let is_named = !self.after.matching_rules(&other, |policy| policy == rule.policy).is_empty();

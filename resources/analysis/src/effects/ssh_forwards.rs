@@ -3,6 +3,8 @@
 //!
 //! The server can be another member than the host of the forward, and the search of `access` looks at one host at a time. So
 //! this file follows packets through both hosts. The networks in the relevant rules divide the clients, and each part sends one packet.
+//!
+//! The *gateway* is the host that has the forward, and the *server* the host that runs SSH. They can be the same host.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,11 +55,11 @@ pub(super) fn bypassing<'a>(
     let mut forwards = SshForward::all(after, &FoundPorts::new());
     forwards.retain(|forward| {
         let bypasses = |client: IpAddr| {
+            let is_new = || !forward.admits(before, client) || forward.admits_directly(&plain_before, client);
+
             !forward.admits_directly(&plain_after, client)
                 && forward.admits(after, client)
-                && (is_stated(&forward.nat)
-                    || !forward.admits(before, client)
-                    || forward.admits_directly(&plain_before, client))
+                && (is_stated(&forward.nat) || is_new())
         };
         forward.clients(before, after).into_iter().take_while(|_| may_continue()).any(bypasses)
     });
@@ -96,6 +98,7 @@ impl<'a> SshForward<'a> {
             return Vec::new();
         }
 
+        // The addresses of each member, and the members with each address. The target of a forward is looked up in the latter.
         let members: BTreeMap<&str, Vec<IpAddr>> =
             state.member_addresses().map(|(host, known)| (host, with_links(state, host, known))).collect();
         let mut owners: BTreeMap<IpAddr, Vec<&str>> = BTreeMap::new();
@@ -130,7 +133,7 @@ impl<'a> SshForward<'a> {
                         ports.extend(redirects.flat_map(|redirect| redirect.ports_to(&ssh.ports)));
                     }
 
-                    let dialed = dialed(forward, addresses, &ports);
+                    let dialed = dialed_destinations(forward, addresses, &ports);
                     if !dialed.is_empty() {
                         let server_addresses = members[server].clone();
                         all.push(SshForward {
@@ -197,6 +200,7 @@ impl<'a> SshForward<'a> {
             ssh_of(state, self.server, &FoundPorts::new()).from.iter().filter_map(|net| parse_net(net)),
         );
 
+        // The clients of the forwards for the same ports, and the links and routes of both hosts.
         for host in BTreeSet::from([self.gateway, self.server]) {
             let competing = state.own_nat_of(host).into_iter().filter(|nat| {
                 nat.forward().is_some_and(|other| {
@@ -211,6 +215,7 @@ impl<'a> SshForward<'a> {
             nets.extend(network.routing.routes.iter().map(|route| route.to).take(NETS_MAX));
         }
 
+        // The clients that the rules for these ports name.
         let policies = state.of_kind(Kind::GlobalNetworkPolicy).chain(state.of_kind(Kind::Profile));
         let rules = policies.flat_map(|policy| policy.rules_for(PolicyType::Ingress));
         let sources = Vec::from_iter(rules.filter(|rule| self.has_port_of(rule)).map(|rule| &rule.source));
@@ -290,7 +295,11 @@ impl<'a> SshForward<'a> {
 }
 
 /// The destinations at the `own` addresses of its host from which a forward leads to one of these ports.
-fn dialed(forward: &PortForward, own: &[IpAddr], target_ports: &BTreeSet<u16>) -> Vec<SocketAddr> {
+fn dialed_destinations(
+    forward: &PortForward,
+    own: &[IpAddr],
+    target_ports: &BTreeSet<u16>,
+) -> Vec<SocketAddr> {
     let of_family = |family| {
         own.iter().copied().filter(move |own| Family::of_address(*own) == family).take(ADDRESSES_MAX)
     };

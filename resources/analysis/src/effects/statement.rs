@@ -134,14 +134,18 @@ impl Statement {
 
         for (key, mut object) in stored.objects().with_admissions(change.objects) {
             let earlier = stored.objects().get(&key);
-            if let (None, Some(AnyResource::HostEndpoint(new))) = (earlier, &mut object) {
+            if earlier.is_none()
+                && let Some(AnyResource::HostEndpoint(new)) = &mut object
+            {
                 assume_addresses(new, stored);
             }
 
             if change.origin == Origin::Manifests && sets_only_addresses(earlier, object.as_ref()) {
                 changes.of_named_sets.insert(key, object);
             } else if !is_unchanged(earlier, object.as_ref()) {
-                earlier.into_iter().chain(&object).for_each(|version| statement.name(version));
+                for version in earlier.into_iter().chain(&object) {
+                    statement.record_named(version);
+                }
                 statement.changed.insert(key.clone());
                 changes.others.insert(key, object);
             }
@@ -202,7 +206,7 @@ impl Statement {
     }
 
     /// Records the host, the settings or the policy that an object stands for.
-    fn name(&mut self, object: &AnyResource) {
+    fn record_named(&mut self, object: &AnyResource) {
         let name = &object.meta().name;
         let host = match object {
             AnyResource::HostEndpoint(endpoint) => Some(endpoint.spec.node.as_str()),

@@ -1,4 +1,6 @@
 //! Writes findings as warnings. Each names the connections, the cause, and how to take the change back.
+//!
+//! A *finding* is one effect of a change that its author probably does not expect, such as a new `allow` that loses to an older `deny`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -44,7 +46,8 @@ impl Wording<'_> {
             }
 
             let Some(message) = self.message(finding, connections) else { continue };
-            if warnings.iter().all(|known| known.message != message.to_string()) {
+            let is_new = warnings.iter().all(|known| known.message != message.to_string());
+            if is_new {
                 let message = if count < WARNINGS_OF_REASON_MAX { message } else { left_out(reason) };
                 let is_in_plan = matches!(finding, Finding::SideEffect { .. });
                 warnings.push(CommandWarning { is_in_plan, ..CommandWarning::new(reason, message) });
@@ -58,6 +61,7 @@ impl Wording<'_> {
 
     /// One warning for each forward that gets around the limits of SSH servers.
     pub(super) fn of_bypassed_ssh(&self, forwards: &[SshForward<'_>]) -> Vec<CommandWarning> {
+        // Group the servers by what the text depends on: the forward, whether the command has only that rule, and how SSH is limited.
         let mut servers: BTreeMap<_, BTreeSet<&str>> = BTreeMap::new();
         for SshForward { nat, server, ssh, .. } in forwards {
             let is_only_rule = self.statement.rules.len() == 1 && self.statement.states_nat(nat);
@@ -150,6 +154,7 @@ impl Wording<'_> {
         Some(message)
     }
 
+    /// The end of a warning about a new rule that takes connections from an earlier one. `verdict` is that of the new rule.
     fn overruled(&self, verdict: Verdict, new: &ResourceKey, earlier: &ResourceKey) -> Message {
         match verdict {
             Verdict::Deny => self
@@ -257,6 +262,7 @@ impl Wording<'_> {
         causes.into_values().take(NAMED_MAX).fold(text, |text, key| text.about(key, ""))
     }
 
+    /// A clause about one changed object, such as `db1 is protected`.
     fn change_of(&self, earlier: Option<&AnyResource>, later: Option<&AnyResource>) -> Option<String> {
         let object = later.or(earlier)?;
 
