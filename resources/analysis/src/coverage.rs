@@ -100,8 +100,9 @@ impl Coverage {
         let Some(scope) = Scope::of(endpoint) else { return };
         let bypasses = [self.bypass_of_guests(&scope, network), self.bypass_of_neighbours(&scope, network)];
 
+        let can_close_now = true;
         for bypass in bypasses.into_iter().flatten() {
-            self.add_bypass(endpoint, &bypass, true);
+            self.add_bypass(endpoint, &bypass, can_close_now);
         }
     }
 
@@ -116,13 +117,16 @@ impl Coverage {
     ) {
         let is_open = Scope::of(endpoint).is_some_and(|scope| !scope.filters_pods);
 
-        if let Some(prefix) = network.prefix_in_use(prefixes).filter(|_| is_open) {
+        if let Some(prefix) = network.prefix_in_use(prefixes)
+            && is_open
+        {
             self.add_bypass(endpoint, &format!("the pods at {prefix}* reach all its ports"), is_upgraded);
         }
     }
 
-    fn add_bypass(&mut self, endpoint: &HostEndpoint, bypass: &str, is_upgraded: bool) {
-        let condition = if is_upgraded { "" } else { " once all members are upgraded" };
+    /// Adds the gap for a *bypass*, which is a clause that says who reaches what without a rule.
+    fn add_bypass(&mut self, endpoint: &HostEndpoint, bypass: &str, can_close_now: bool) {
+        let condition = if can_close_now { "" } else { " once all members are upgraded" };
         let problem = format!(
             "an older version has protected it, so {bypass} without a rule; to close that{condition}: "
         );
@@ -137,7 +141,8 @@ impl Coverage {
         open.retain(|name, found| {
             scope.leaves_open(Some(found)) && self.covered().all(|covered| covered != name)
         });
-        if open.is_empty() || !(network.forwards_ipv4 || network.forwards_ipv6) {
+        let is_forwarding = network.forwards_ipv4 || network.forwards_ipv6;
+        if open.is_empty() || !is_forwarding {
             return None;
         }
 

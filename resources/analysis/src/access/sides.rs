@@ -63,10 +63,10 @@ impl<'a> Side<'a> {
                 };
 
                 side.add_clients(network, &ranges);
-                if family == Family::V6
+                let has_link_local_clients = family == Family::V6
                     && interface.port_of.is_none()
-                    && inventory.link_local.contains_key(name)
-                {
+                    && inventory.link_local.contains_key(name);
+                if has_link_local_clients {
                     side.unrouted.push(LINK_LOCAL);
                 }
                 if !side.routed.is_empty() || !side.unrouted.is_empty() {
@@ -120,9 +120,9 @@ impl<'a> Side<'a> {
             // The routes of a VRF are in a table that no known rule chooses.
             let is_neighbour =
                 || network.links().any(|(name, net)| name == self.interface && net.contains(&client));
-            if (is_routed || takes_unrouted)
-                && (network.possible_arrivals(client, self.own).contains(&self.interface) || is_neighbour())
-            {
+            let can_arrive =
+                || network.possible_arrivals(client, self.own).contains(&self.interface) || is_neighbour();
+            if (is_routed || takes_unrouted) && can_arrive() {
                 let clients = if is_routed { &mut self.routed } else { &mut self.unrouted };
                 clients.push(*range);
             }

@@ -3,6 +3,8 @@
 //! A *condition* is a set of packets that a rule treats alike. With rules for the ports 80 and 80-90, dividing the ports gives three *parts*:
 //! 80, 81-90 and all others. Each part keeps the conditions that can be true in it, and these divide the next field. The [`Space`] also
 //! counts the work, so that a search ends at a limit.
+//!
+//! The *focus* has the packets that the search examines. A *class* has the addresses that no set in a rule tells apart.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -120,6 +122,7 @@ impl<'a> Space<'a> {
         family: Family,
         conditions: &[&'c Condition],
     ) -> Vec<(TransportMessage, Part<'c>)> {
+        // The message gets the lowest value of its part in the first of these ranges that has one.
         let possible: &[Range] = match split(number).0 {
             ICMP | ICMP_V6 => &[(0, u8::MAX as u128)],
             protocol if WITH_PORTS.contains(&protocol) => &[(CLIENT_PORT as u128, u128::MAX), (1, u128::MAX)],
@@ -138,11 +141,15 @@ impl<'a> Space<'a> {
 
     /// Counts work, and returns whether the search may continue.
     pub(super) fn spend(&self, work: usize) -> bool {
-        let total = if (self.may_continue)() { self.work.get().saturating_add(work) } else { usize::MAX };
-        self.work.set(total);
+        if (self.may_continue)() {
+            self.work.set(self.work.get().saturating_add(work));
+        } else {
+            self.mark_incomplete();
+        }
         self.is_complete()
     }
 
+    /// Ends the search, by counting more work than the limit allows.
     pub(super) fn mark_incomplete(&self) {
         self.work.set(usize::MAX);
     }

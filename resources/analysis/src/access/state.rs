@@ -132,8 +132,12 @@ impl<'a> State<'a> {
         server: IpAddr,
     ) -> Vec<Packet> {
         let packets = self.network.route_to(target, interface, message, client, server);
-        let Some(target) = target.filter(|_| packets.is_empty()) else { return packets };
+        if !packets.is_empty() {
+            return packets;
+        }
+        let Some(target) = target else { return packets };
 
+        // No route leads to the target of the DNAT.
         let destination = (server, message.port).into();
         let packet =
             message.first_packet(Path::between(Some(interface), Some(UNPOLICED)), client, destination);
@@ -196,15 +200,15 @@ impl<'a> State<'a> {
             _ => self.cause_without_rule(&explanation, packet),
         };
 
-        let limit = if outcome == AccessOutcome::Allowed { explanation.limit } else { None };
-        let is_one_way = outcome == AccessOutcome::Allowed && explanation.denies_only_reply;
-        let has_detour = outcome != AccessOutcome::Allowed && self.has_detour(packet);
+        let is_allowed = outcome == AccessOutcome::Allowed;
+        let limit = if is_allowed { explanation.limit } else { None };
+        let is_one_way = is_allowed && explanation.denies_only_reply;
+        let has_detour = !is_allowed && self.has_detour(packet);
 
         let fails = |choice: &&Packet| {
             self.evaluator.explain_delivery(choice).verdict == Verdict::Deny || !self.has_route(choice)
         };
-        let denied_targets =
-            if outcome == AccessOutcome::Allowed { choices.iter().filter(fails).count() } else { 0 };
+        let denied_targets = if is_allowed { choices.iter().filter(fails).count() } else { 0 };
 
         AccessDecision {
             outcome,
@@ -234,6 +238,7 @@ impl<'a> State<'a> {
             return false;
         }
 
+        // Find the DNAT rules of other programs that publish this target.
         let mut rules = self.nat.rules_for(&self.network.nat, packet.destination);
         let is_for_guest = self.evaluator.leads_to_guests(to);
         rules.retain(|rule| rule.table != OWN_NAT_TABLE && (is_for_guest || !rule.names_destination()));
@@ -249,6 +254,7 @@ impl<'a> State<'a> {
             self.evaluator.explain_delivery(&packet).verdict == Verdict::Allow
                 && self.network.foreign_drop(&packet).is_none()
         };
+        // The neighbour can dial the target's address with the published port, or with the target's own port.
         let translated =
             Packet { destination: (target.ip(), packet.destination.port()).into(), ..packet.clone() };
         let direct = Packet { destination: target, translated_to: None, ..packet.clone() };

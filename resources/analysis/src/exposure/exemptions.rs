@@ -1,6 +1,7 @@
 //! The connections of a host that pass without a rule.
 //!
 //! This file knows which packets are worth a try, and what they are for. The evaluator decides whether they pass.
+//! A *candidate* is one such packet, for example a DNS query over TCP to a resolver. The candidates that pass are grouped by their purpose.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -269,11 +270,13 @@ impl<'a> Collector<'a> {
             return;
         }
 
-        let known = self.found.iter().position(|exemption| candidate.belongs_to(exemption));
-        let position = known.unwrap_or(self.found.len());
-        if known.is_none() {
-            self.found.push(Exemption { purpose: candidate.purpose, ..Exemption::default() });
-        }
+        let position = match self.found.iter().position(|exemption| candidate.belongs_to(exemption)) {
+            Some(known) => known,
+            None => {
+                self.found.push(Exemption { purpose: candidate.purpose, ..Exemption::default() });
+                self.found.len() - 1
+            }
+        };
 
         let exemption = &mut self.found[position];
         add_once(&mut exemption.ports, Some(candidate.port()));

@@ -115,7 +115,7 @@ impl Forwarding {
             let uplinks = network.routing.uplinks(family);
             let mut sides =
                 Vec::from_iter(sides.iter().filter(|side| side.family == family && !side.routed.is_empty()));
-            let routes = self.ip_versions.contains(&family.version());
+            let kernel_forwards = self.ip_versions.contains(&family.version());
 
             // A bridge passes packets even if the kernel does not forward. If its packets bypass the rules, it is listed only as an
             // exception to closed forwarding.
@@ -124,12 +124,13 @@ impl Forwarding {
                     .filters_bridge(side.interface, family)
                     .is_some_and(|filters| filters || self.is_closed)
             };
-            sides.retain(|side| routes || is_listed_bridge(side));
+            sides.retain(|side| kernel_forwards || is_listed_bridge(side));
+            // The limit keeps the uplinks first, and then the interfaces with an address.
             sides.sort_by_key(|side| (!uplinks.contains(&side.interface), side.own.is_unspecified()));
             sides.truncate(INTERFACES_MAX);
 
             let pairs = sides.iter().flat_map(|from| sides.iter().map(move |to| (*from, *to)));
-            let pairs = pairs.filter(|(from, to)| routes || from.interface == to.interface);
+            let pairs = pairs.filter(|(from, to)| kernel_forwards || from.interface == to.interface);
             let bridges = bridges.iter().filter(|side| side.family == family).take(INTERFACES_MAX);
 
             for (from, to) in pairs.chain(bridges.map(|side| (side, side))) {

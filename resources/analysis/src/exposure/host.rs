@@ -1,4 +1,7 @@
 //! The rules and services of each host, and the blocks.
+//!
+//! The *exposure* of a host lists its rules, its services, and to whom these are open. A *gap* lets packets bypass the policy, as an
+//! interface without an endpoint does. A *preview* is the exposure after a change that is not stored yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -201,6 +204,7 @@ impl ListedNat {
         // The sort is stable, so a rule with an end stays before the permanent one.
         all.sort_by(|one, other| one.rule.cmp(&other.rule));
 
+        // Entries with the same command and the same end become one, which gets the names of both.
         all.dedup_by(|next, kept| {
             let is_same = (&next.rule, &next.expires) == (&kept.rule, &kept.expires);
             if is_same {
@@ -339,6 +343,7 @@ impl Exposure {
         }
     }
 
+    /// Fills in the services, the protocols and the forwarding. `before` is the state before the change of a preview.
     fn examine(
         &mut self,
         before: Option<State<'_>>,
@@ -366,9 +371,13 @@ impl Exposure {
             forwarding.add_paths(&excerpts, &inventory.network, &sides, &bridges);
         }
 
+        // A closed port is still reachable if its container is open at its own address.
         for service in self.services.iter_mut().filter(|service| !service.is_open) {
-            if service.targets.iter().any(|target| open_networks.iter().any(|net| net.contains(&target.ip())))
-            {
+            let has_open_target = service
+                .targets
+                .iter()
+                .any(|target| open_networks.iter().any(|net| net.contains(&target.ip())));
+            if has_open_target {
                 service.is_open = true;
                 service.is_open_by_gap = true;
             }
@@ -473,6 +482,8 @@ pub fn blocks(policy: &PreparedPolicy, now: Time) -> Vec<Block> {
         }
     }
 
-    single.sort_unstable_by(|one, other| other.0.cmp(one.0).then_with(|| one.1.name.cmp(&other.1.name)));
+    single.sort_unstable_by(|(created, one), (other_created, other)| {
+        other_created.cmp(created).then_with(|| one.name.cmp(&other.name))
+    });
     lists.into_values().chain(single.into_iter().map(|(_, block)| block)).collect()
 }

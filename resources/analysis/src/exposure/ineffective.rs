@@ -2,6 +2,9 @@
 //!
 //! A few packets show for most rules that they have an effect. For each of the others, the host is compared with itself: the rule
 //! has no effect if no verdict depends on whether it allows or denies.
+//!
+//! Those other rules are the *suspects*. One comparison tries a *group* of them together, at first all. If a verdict depends on the group,
+//! each half of it is tried in turn.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,7 +74,10 @@ impl Search<'_> {
     pub(super) fn run<'e>(&self, endpoints: &[OpenPorts<'e>]) -> IneffectiveRules<'e> {
         let suspects = suspects(endpoints);
         let steps = Cell::new(0);
-        let may_continue = || steps.replace(steps.get() + 1) < STEPS_MAX;
+        let may_continue = || {
+            steps.set(steps.get() + 1);
+            steps.get() <= STEPS_MAX
+        };
 
         let mut found = IneffectiveRules::default();
         let rules: Vec<RuleId<'e>> = suspects.keys().copied().collect();
@@ -122,7 +128,9 @@ impl Search<'_> {
                 _ => None,
             };
 
-            if endpoint.is_some_and(|endpoint| affected.borrow_mut().insert(endpoint.clone())) {
+            let Some(endpoint) = endpoint else { return };
+            let is_new = affected.borrow_mut().insert(endpoint.clone());
+            if is_new {
                 has_ended.set(is_settled(&affected.borrow()));
             }
         });

@@ -110,7 +110,9 @@ fn examine_one(reach: &Reach<'_>) -> Service {
     let keeps_ipv4 =
         |side: &Side<'_>| open_on.iter().any(|open| open.interface == side.interface && open.ip_version == 4);
     closing.retain(|side| {
-        !(side.has_guests && side.family == Family::V6 && side.routed.is_empty() && keeps_ipv4(side))
+        let has_only_link_local_guests =
+            side.has_guests && side.family == Family::V6 && side.routed.is_empty();
+        !(has_only_link_local_guests && keeps_ipv4(side))
     });
     let closes_on = closing.into_iter().map(|side| side.interface.to_owned()).collect();
 
@@ -210,9 +212,8 @@ impl Reach<'_> {
     /// Whether a client with an arbitrary address in the internet reaches the port on this side.
     fn admits_stranger_at(&self, side: &Side<'_>) -> bool {
         let stranger = stranger(side.family);
-        if self.service.port == 0
-            || !side.routed.iter().any(|(first, last)| (*first..=*last).contains(&stranger))
-        {
+        let has_stranger = || side.routed.iter().any(|(first, last)| (*first..=*last).contains(&stranger));
+        if self.service.port == 0 || !has_stranger() {
             return false;
         }
 
@@ -266,7 +267,7 @@ impl Reach<'_> {
             let client = side.family.select(BROADCAST, Family::V6.address(LINK_LOCAL.0));
             let responses =
                 self.excerpts.of_port(Way::Outgoing, UDP, client_port).with_source_port(self.service.port);
-            total.add(responses.between(side, &only(client), &[only(side.own)], |_| true));
+            total.add(responses.between(side, &only(client), &[only(side.own)], any_packet));
         }
         total.is_closed()
     }
@@ -283,7 +284,7 @@ impl Reach<'_> {
                 .excerpts
                 .of_port(Way::Outgoing, UDP, TFTP_CLIENT_PORT)
                 .with_source_port(TFTP_CLIENT_PORT);
-            total.add(responses.between(side, &side.routed, &[only(side.own)], |_| true));
+            total.add(responses.between(side, &side.routed, &[only(side.own)], any_packet));
         }
         total.is_closed()
     }
@@ -346,7 +347,7 @@ impl Reach<'_> {
         let source = if is_bound { listener.address } else { side.own };
 
         let leaving = self.excerpts.of_port(Way::Outgoing, listener.protocol, listener.port);
-        leaving.with_source_port(listener.port).between(side, &peers, &[only(source)], |_| true)
+        leaving.with_source_port(listener.port).between(side, &peers, &[only(source)], any_packet)
     }
 
     /// The addresses at which clients may find the service. Linux accepts each address of the host at each interface.
@@ -430,6 +431,11 @@ impl Reach<'_> {
             listener.interface.as_ref().is_none_or(|name| name == side.interface || Some(name) == vrf);
         has_address && has_interface
     }
+}
+
+/// The filter for a search in which each packet counts.
+fn any_packet(_: &Packet) -> bool {
+    true
 }
 
 /// A list of ranges that contains only this address.

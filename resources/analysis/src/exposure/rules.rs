@@ -233,15 +233,9 @@ impl<'a> Listing<'a> {
         let mut rules = Vec::new();
         for (policy, index) in open.rules(direction) {
             let cause = ineffective.cause(open.key(), (policy, direction, index));
-            let (command, title) =
-                commands.entry(policy).or_insert_with(|| match self.policy.objects().get(policy) {
-                    Some(object) if bytes <= COMMANDS_BYTES_MAX => {
-                        let has_comment = object.meta().annotations.contains_key(COMMENT);
-                        let title = self.policy.objects().title(policy).map(str::to_owned);
-                        if has_comment { (as_command::of_policy(object), title) } else { (title, None) }
-                    }
-                    _ => (None, None),
-                });
+            let (command, title) = commands.entry(policy).or_insert_with(|| {
+                if bytes <= COMMANDS_BYTES_MAX { self.command_and_title(policy) } else { (None, None) }
+            });
             bytes += command.as_ref().map_or(0, String::len);
 
             rules.push(RuleExposure {
@@ -254,7 +248,17 @@ impl<'a> Listing<'a> {
         rules
     }
 
-    /// The search for ineffective rules ignores NAT, but no port stays open at an address that belongs to another machine.
+    /// The command of a policy, and the same without its comment. The latter is `None` for a policy without a comment.
+    fn command_and_title(&self, policy: &ResourceKey) -> (Option<String>, Option<String>) {
+        let Some(object) = self.policy.objects().get(policy) else { return (None, None) };
+        let has_comment = object.meta().annotations.contains_key(COMMENT);
+        let title = self.policy.objects().title(policy).map(str::to_owned);
+
+        if has_comment { (as_command::of_policy(object), title) } else { (title, None) }
+    }
+
+    /// Whether a forward gives a whole address of the host to another machine. No port stays open at such an address without a rule.
+    /// The search for ineffective rules does not see that, because it ignores NAT.
     fn has_whole_address(&self) -> bool {
         let all = self.network.iter().flat_map(|network| &network.own_nat);
 

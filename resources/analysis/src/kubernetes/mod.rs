@@ -44,22 +44,23 @@ impl KubernetesAdvice {
     ) -> Option<KubernetesAdvice> {
         let nodes = Nodes::find(after, inventories)?;
         let samples = samples::of(&nodes);
-        if !samples.iter().any(|sample| sample.passes(before) && !sample.passes(after)) {
+        let breaks_cluster = samples.iter().any(|sample| sample.passes(before) && !sample.passes(after));
+        if !breaks_cluster {
             return None;
         }
 
         // A rule is advised only if some of its samples lack a rule, and all of them pass with it.
         let mut messages = Vec::new();
         let mut advised = after.with_changes(BTreeMap::new());
-        for (need, what, rule) in rules(&nodes) {
-            let meant = || samples.iter().filter(|sample| need.contains(&sample.need));
-            if meant().all(|sample| sample.has_rule(&advised)) {
+        for (needs, what, rule) in rules(&nodes) {
+            let samples_of_rule = || samples.iter().filter(|sample| needs.contains(&sample.need));
+            if samples_of_rule().all(|sample| sample.has_rule(&advised)) {
                 continue;
             }
 
             let remedy = Remedy::allow(rule);
             let Some(with_rule) = Adviser::new(&advised, may_continue).state_after(&remedy) else { continue };
-            if meant().all(|sample| sample.passes(&with_rule)) {
+            if samples_of_rule().all(|sample| sample.passes(&with_rule)) {
                 messages.push(Message::from(format!("To keep {what}: ")).ctl(remedy.command));
                 advised = with_rule;
             }
@@ -100,6 +101,7 @@ fn rules(nodes: &Nodes<'_>) -> Vec<(&'static [Need], &'static str, RuleSpec)> {
         ..RuleSpec::default()
     };
 
+    // Nodes and pods share one rule for the ports of the nodes, if the pods' networks are known and they need no further ports.
     let mut rules: Vec<(&[Need], _, _)> = Vec::new();
     if networks.is_empty() || nodes.use_ipvs() {
         // IPVS gives each service an address of the node, so the pods need all ports there.

@@ -132,6 +132,7 @@ impl<'a> Nodes<'a> {
                 .take(SERVICE_PORTS_MAX),
         );
 
+        // The callers list the API and the kubelet themselves.
         ports.retain(|(port, protocol)| *protocol != TCP || !API_AND_KUBELET.contains(port));
         let dns = self.have_interface(DNS_CACHE_INTERFACE).then(|| "53/tcp,53/udp".to_owned());
         dns.into_iter().chain(ports.into_iter().map(|(port, protocol)| port_text(protocol, port)))
@@ -147,8 +148,9 @@ impl<'a> Nodes<'a> {
     pub(super) fn pod_networks(&self) -> Vec<String> {
         let mut networks = self.declared_networks();
         if networks.is_empty() && self.are_routed() {
-            let of_each_node = Option::<Vec<_>>::from_iter(self.names().map(|host| self.subnets_of(host)));
-            networks.extend(of_each_node.into_iter().flatten().flatten());
+            // The subnets count only if those of each node are known.
+            let of_each_node: Option<Vec<_>> = self.names().map(|host| self.subnets_of(host)).collect();
+            networks.extend(of_each_node.unwrap_or_default().into_iter().flatten());
         }
 
         let has_only_pods =

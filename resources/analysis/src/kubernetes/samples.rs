@@ -57,6 +57,7 @@ impl Sample<'_> {
     }
 }
 
+/// The samples at each node: from another node, from a pod to the node, and the forwarded ones of a pod.
 pub(super) fn of<'a>(nodes: &Nodes<'a>) -> Vec<Sample<'a>> {
     let are_routed = nodes.are_routed();
 
@@ -68,7 +69,7 @@ pub(super) fn of<'a>(nodes: &Nodes<'a>) -> Vec<Sample<'a>> {
             samples.push(Sample { need, host, network, packet });
         };
 
-        // A node with no other one reaches itself without a rule, but its rule must be ready for the next node.
+        // The client is another node. A single node stands in for that one itself, because its rule must be ready for the next node.
         let mut others = nodes
             .networks
             .iter()
