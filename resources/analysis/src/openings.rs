@@ -142,7 +142,10 @@ fn with_expected_addresses(present: &HostNetwork, policies: [PolicyOfHost<'_>; 2
         let addresses = Vec::from_iter(spec.expected_ips.iter().filter_map(|text| parse_net(text)));
         let is_missing = addresses.iter().all(|net| network.interface_with(net.addr()).is_none());
 
-        if let Some(first) = addresses.first().filter(|_| spec.interface_name.is_empty() && is_missing) {
+        if spec.interface_name.is_empty()
+            && is_missing
+            && let Some(first) = addresses.first()
+        {
             network.interfaces.insert(first.to_string(), Interface { addresses, ..Interface::default() });
         }
     }
@@ -192,6 +195,7 @@ fn future_ends(policy: PolicyOfHost<'_>, now: Time) -> BTreeSet<Time> {
 /// no cell shows them yet, as when a rule denies a blocked address too, or when no route leads to the target of a forward.
 struct State<'a> {
     policy: &'a PreparedPolicy,
+    /// This and `cluster_clients` have one entry for each IP version.
     blocked: [Ranges; 2],
     cluster_clients: [Ranges; 2],
     nat: Vec<Nat>,
@@ -205,6 +209,7 @@ impl<'a> State<'a> {
             let bans = bans.iter().filter(|ban| ban.end.is_none_or(|end| time < end));
             Ranges::new(evaluator.blocked(family).chain(bans.filter_map(|ban| family.range(&ban.net))))
         });
+        // Two NATs count as equal if they differ only in their names and their ends.
         let effect = |nat| Nat { name: String::new(), end: None, ..nat };
 
         State {
@@ -230,6 +235,7 @@ fn compare(before: &State<'_>, after: &State<'_>, node: &str, network: &HostNetw
         found.insert(Opening::ClusterPorts);
     }
 
+    // A NAT that only loses `past_docker` opens nothing.
     let is_known = |nat: &Nat| {
         before.nat.contains(nat) || before.nat.contains(&Nat { past_docker: true, ..nat.clone() })
     };

@@ -61,7 +61,9 @@ impl Replacement {
         let mut replacement = Replacement::default();
         for key in BTreeSet::from_iter(old.keys().chain(new.keys())) {
             let (before, after) = (old.get(key).map(Cow::as_ref), new.get(key).copied());
-            if before.zip(after).is_some_and(|(before, after)| is_same(before, after)) {
+            if let (Some(before), Some(after)) = (before, after)
+                && is_same(before, after)
+            {
                 continue;
             }
 
@@ -74,8 +76,9 @@ impl Replacement {
         while old.contains_key(&key) || new.contains_key(&key) {
             key.name.push('0');
         }
-        let [old, new] = [earlier, later].map(|policy| banned(policy.bans, now));
-        let (lifted, added) = (block(&key, old.difference(&new)), block(&key, new.difference(&old)));
+        let [old_bans, new_bans] = [earlier, later].map(|policy| banned(policy.bans, now));
+        let lifted = block(&key, old_bans.difference(&new_bans));
+        let added = block(&key, new_bans.difference(&old_bans));
         replacement.add(key, lifted, added);
 
         replacement
@@ -105,7 +108,9 @@ impl<'a> Renaming<'a> {
                 // The name of a valid workload contains that of its host.
                 let is_derived = endpoint.spec.derived_name().as_ref() == Some(&endpoint.metadata.name);
                 self.exchange(&mut endpoint.spec.node);
-                if let Some(name) = endpoint.spec.derived_name().filter(|_| is_derived) {
+                if let Some(name) = endpoint.spec.derived_name()
+                    && is_derived
+                {
                     endpoint.metadata.name = name;
                 }
             }
@@ -172,13 +177,15 @@ fn is_same(one: &AnyResource, other: &AnyResource) -> bool {
     let content = |object: &AnyResource| {
         let mut object = object.clone();
         // Of the configurations that select a host, the oldest applies.
-        let has_age =
+        let age_matters =
             matches!(&object, AnyResource::FelixConfiguration(found) if found.spec.node_selector.is_some());
 
         let metadata = object.meta_mut();
         (metadata.uid, metadata.resource_version, metadata.generation) = (None, None, None);
         metadata.managed_fields.clear();
-        metadata.creation_timestamp.take_if(|_| !has_age);
+        if !age_matters {
+            metadata.creation_timestamp = None;
+        }
         object
     };
 

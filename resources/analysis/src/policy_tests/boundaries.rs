@@ -34,8 +34,9 @@ impl Boundaries {
 
         let objects = || states.iter().flat_map(|state| state.all()).map(|(_, object)| object);
         let lists: BTreeSet<&[String]> =
-            objects().flat_map(lists).chain(of_hosts.iter().map(Vec::as_slice)).collect();
+            objects().flat_map(lists_of_object).chain(of_hosts.iter().map(Vec::as_slice)).collect();
 
+        // The states share their unchanged network sets, so keep each only once.
         let mut sets: Vec<_> = states.iter().flat_map(|state| network_sets(state)).cloned().collect();
         sets.sort_by_key(Arc::as_ptr);
         sets.dedup_by_key(|set| Arc::as_ptr(set));
@@ -61,7 +62,7 @@ fn network_sets(objects: &Objects) -> impl Iterator<Item = &Arc<AddressSet>> {
 
 /// The lists of networks in an object that is no network set. Each address of an endpoint is a list, because it can have its
 /// own interface.
-fn lists(object: &AnyResource) -> Vec<&[String]> {
+fn lists_of_object(object: &AnyResource) -> Vec<&[String]> {
     match object {
         AnyResource::HostEndpoint(endpoint) => endpoint.spec.expected_ips.chunks(1).collect(),
         AnyResource::WorkloadEndpoint(endpoint) => endpoint.spec.ip_networks.chunks(1).collect(),

@@ -1,6 +1,7 @@
 //! Tries the connections of one case of a PolicyTest: each client with each server and each port, in one state of the cluster.
 //!
 //! [`Case::run`] tries all of them. [`Case::broken_since`] is for the check before a write, and tries only those that the change can concern.
+//! The two *ends* of a case are its clients and its servers. *Guests* are the containers and virtual machines of a host.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -27,7 +28,7 @@ pub(super) struct Case<'a> {
     may_continue: &'a dyn Fn() -> bool,
 }
 
-/// An address, and what has changed there for the ports of a case.
+/// An address, and what has changed there for the ports of a case. `None` if nothing has.
 type Change<'c> = (IpAddr, Option<AtAddress<'c>>);
 
 /// A connection to try.
@@ -108,6 +109,7 @@ impl<'a> Case<'a> {
             }
         }
 
+        // No connection has lost its expected verdict. A new connection can still fail, or the case can have a new problem.
         let new_problem = || self.problem().filter(|problem| before.problem().as_ref() != Some(problem));
         match new_failure.map(|connection| self.failure(connection)).or_else(new_problem) {
             None => self.opened_since(before).map(|connection| (self.failure(connection), OnFailure::Warn)),
@@ -161,6 +163,7 @@ impl<'a> Case<'a> {
     pub(super) fn compared_since(&self, before: &Case<'_>, comparison: &Comparison<'_>) -> usize {
         let [clients, servers] = self.changes(before, comparison);
         let unchanged = |end: &[Change<'_>]| end.iter().filter(|(_, at)| at.is_none()).count();
+        // All pairs, apart from those in which neither end has changed.
         (clients.len() * servers.len() - unchanged(&clients) * unchanged(&servers)) * self.messages.len()
     }
 
@@ -266,20 +269,17 @@ impl<'a> Case<'a> {
         }
 
         let reason = "no client has an address of the same IP version as a server on another host";
-        self.connections()
-            .next()
-            .is_none()
-            .then(|| reason.to_owned())
-            .or_else(|| self.untested_version())
-            .map(CaseOutcome::Empty)
+        if self.connections().next().is_none() {
+            return Some(CaseOutcome::Empty(reason.to_owned()));
+        }
+        self.untested_version().map(CaseOutcome::Empty)
     }
 
     /// Why one IP version of the case cannot be tried. A case that denies `::/0` must not pass for an endpoint with only an IPv4 address,
     /// because its interface can have IPv6, too.
     fn untested_version(&self) -> Option<String> {
-        if self.spec.expect == Verdict::Allow
-            || (self.spec.from.nets.is_empty() && self.spec.to.nets.is_empty())
-        {
+        let names_networks = !self.spec.from.nets.is_empty() || !self.spec.to.nets.is_empty();
+        if self.spec.expect == Verdict::Allow || !names_networks {
             return None;
         }
 

@@ -153,13 +153,15 @@ impl<'a> Ends<'a> {
             if let Some(host) = endpoint.whole_host {
                 addresses.retain(|address| !self.policy.is_only_for_guests(host, *address));
             }
-            match endpoint.protected_host {
-                _ if !endpoint.nets.is_empty() => {}
-                None => end.unknown = Some(endpoint.key.clone()),
-                // Until the host has reported its addresses, a write must not open it without a test.
-                Some(host) => addresses = self.policy.addresses_of(host),
+            if endpoint.nets.is_empty() {
+                match endpoint.protected_host {
+                    None => end.unknown = Some(endpoint.key.clone()),
+                    // Until the host has reported its addresses, a write must not open it without a test.
+                    Some(host) => addresses = self.policy.addresses_of(host),
+                }
             }
 
+            // As a client, a protected host behind NAT can have other addresses than its own.
             let mut is_unreported = endpoint.nets.is_empty() && addresses.is_empty();
             if let (Side::Client, Some(host)) = (side, endpoint.protected_host) {
                 if self.policy.awaits_site(host, &endpoint.labels) {
@@ -174,9 +176,8 @@ impl<'a> Ends<'a> {
                 end.unreported = Some(endpoint.key.clone());
             }
 
-            for missing in
-                [4, 6].into_iter().filter(|wanted| addresses.iter().all(|found| version(found) != *wanted))
-            {
+            let is_missing = |wanted: &u8| addresses.iter().all(|found| version(found) != *wanted);
+            for missing in [4, 6].into_iter().filter(is_missing) {
                 end.without_version.entry(missing).or_insert_with(|| endpoint.key.clone());
             }
             end.addresses.extend(addresses);

@@ -104,7 +104,7 @@ pub fn nat_warnings(policy: &PreparedPolicy, may_continue: &dyn Fn() -> bool) ->
 
 /// Checks the size of the tests, without trying a connection.
 pub fn check_size(policy: &PreparedPolicy, may_continue: &dyn Fn() -> bool) -> Result<(), TooLarge> {
-    let connections = connections(policy, &boundaries(&[policy]), may_continue);
+    let connections = count_connections(policy, &boundaries(&[policy]), may_continue);
     if connections > CONNECTIONS_MAX { Err(TooLarge::Tests(connections)) } else { Ok(()) }
 }
 
@@ -128,11 +128,12 @@ impl<'a> Check<'a> {
         may_continue: &dyn Fn() -> bool,
     ) -> Result<Check<'a>, TooLarge> {
         let check = Check { before, after, boundaries: boundaries(&[before, after]) };
-        let connections = connections(after, &check.boundaries, may_continue);
+        let connections = count_connections(after, &check.boundaries, may_continue);
         if connections <= CONNECTIONS_MAX {
             return Ok(check);
         }
-        if cases(after).any(|(test, index, _)| !has_case(before, test, index)) {
+        let adds_case = cases(after).any(|(test, index, _)| !has_case(before, test, index));
+        if adds_case {
             return Err(TooLarge::Tests(connections));
         }
         let compared = check.compared(may_continue);
@@ -187,6 +188,7 @@ impl<'a> Check<'a> {
             };
             match found {
                 None | Some((CaseOutcome::Passed, _)) => {}
+                // The change is refused only if the test asks for that, so the report keeps the test's own `on_failure`.
                 Some((outcome, OnFailure::Refuse)) => reports.push(CaseReport::new(test, index, &outcome)),
                 Some((outcome, on_failure)) => {
                     reports.push(CaseReport { on_failure, ..CaseReport::new(test, index, &outcome) })
@@ -197,7 +199,11 @@ impl<'a> Check<'a> {
     }
 }
 
-fn connections(policy: &PreparedPolicy, boundaries: &Boundaries, may_continue: &dyn Fn() -> bool) -> usize {
+fn count_connections(
+    policy: &PreparedPolicy,
+    boundaries: &Boundaries,
+    may_continue: &dyn Fn() -> bool,
+) -> usize {
     let ends = Ends::new(policy, boundaries);
     let all = cases(policy).take_while(|_| may_continue());
     all.map(|(.., spec)| Case::new(spec, policy, &ends, may_continue).size()).fold(0, usize::saturating_add)

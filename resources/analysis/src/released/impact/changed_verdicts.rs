@@ -5,6 +5,8 @@
 //! that differ. Its areas have the numbers of [`AddressClasses`] instead of addresses, so large sets cost no more than small ones.
 //!
 //! The result is about endpoints, and holds in any network. [`crate::access`] adds the routes, the NAT and the programs of a host.
+//!
+//! A *variant* of a path is the same path with other interfaces, such as one that a rule names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -133,16 +135,19 @@ pub(super) fn changed_verdicts(
 
     let mut changed = Vec::new();
     for interface in compared_interfaces(before, after) {
-        let ([own, any], [earlier_own, earlier_any]) =
-            (after.endpoint_keys_at(interface), before.endpoint_keys_at(interface));
+        let [own, any] = after.endpoint_keys_at(interface);
+        let [earlier_own, earlier_any] = before.endpoint_keys_at(interface);
         let Some(endpoint) = own.or(earlier_own).or(any).or(earlier_any) else {
             continue;
         };
         let mut named = before.own_endpoints().iter().chain(after.own_endpoints());
         let has_moved = named.any(|(name, key)| key == endpoint && name != interface);
         let difference = Difference::at(before, after, [interface]);
+        if difference.is_empty() {
+            continue;
+        }
 
-        for family in Family::ALL.into_iter().filter(|_| !difference.is_empty()) {
+        for family in Family::ALL {
             if budget.is_used_up() {
                 budget.incomplete.insert(endpoint.clone());
                 break;
@@ -187,11 +192,14 @@ impl Search<'_, '_> {
         family: Family,
         conditions: &[&Condition],
     ) -> Vec<(Variant<'v>, Verdict, Area)> {
-        let (general, mut known, mut changes) = (self.path.clone(), BTreeMap::new(), Vec::new());
+        let general = self.path.clone();
+        let mut known = BTreeMap::new();
+        let mut changes = Vec::new();
         for variant in variants {
             self.path = variant.of(&general);
             let found = self.divide(&Area::all(family), &Dimension::ALL, conditions);
-            if variant.more_general().iter().all(|other| known.get(other) != Some(&found)) {
+            let repeats_general = variant.more_general().iter().any(|other| known.get(other) == Some(&found));
+            if !repeats_general {
                 changes.extend(found.iter().map(|(verdict, cell)| (variant, *verdict, cell.clone())));
             }
             known.insert(variant, found);
@@ -206,6 +214,8 @@ impl Search<'_, '_> {
             true => (0, self.classes.count() as u128 - 1),
             false => cell.limits(dimension),
         };
+
+        // The first range of a part stands for all of it. Parts with the same result in the further dimensions are joined.
         let mut values: BTreeMap<(Verdict, Area), Vec<Range>> = BTreeMap::new();
         for (ranges, conditions) in self.parts(dimension, limits, conditions) {
             for found in self.divide(&cell.clone().with(dimension, ranges.iter().take(1)), rest, &conditions)
@@ -214,6 +224,7 @@ impl Search<'_, '_> {
             }
         }
 
+        // A result that holds for all values of this dimension needs no restriction in it.
         let restrict = |((verdict, area), ranges): ((Verdict, Area), Vec<Range>)| {
             let restricted = area.clone().with(dimension, ranges);
             (verdict, if restricted.ranges(dimension) == Some(&[limits]) { area } else { restricted })

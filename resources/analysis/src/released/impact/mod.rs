@@ -6,6 +6,8 @@
 //! `changed_verdicts` finds the changes for each endpoint and IP version, on the `paths` through it, and `stand_ins` gives addresses to
 //! DNS names. This file writes the changes as networks and ports, and joins equal ones.
 //! What a host forwards only for its NAT depends on its network, so those changes come from the cells of [`crate::access`].
+//!
+//! A *cell* is a set of packets that all rules treat alike.
 
 #[cfg(test)]
 mod agreement;
@@ -87,6 +89,9 @@ pub enum Traffic {
     WithHost,
 }
 
+/// For each change: its endpoints, each with the IP version if the change has only one there.
+type EndpointsByChange = BTreeMap<VerdictChange, BTreeMap<String, Option<u8>>>;
+
 impl RuleImpact {
     /// Compares two states of a cluster. There is no result if `may_continue` returns false.
     pub fn new(
@@ -94,29 +99,13 @@ impl RuleImpact {
         after: &PreparedPolicy,
         may_continue: &dyn Fn() -> bool,
     ) -> Option<RuleImpact> {
-        let (mut impact, mut budget) = (RuleImpact::default(), Budget::new(may_continue));
-
-        // For each change: its endpoints, each with the IP version if the change has only one.
-        let mut changes: BTreeMap<VerdictChange, BTreeMap<String, Option<u8>>> = BTreeMap::new();
-        let mut add = |changed: &ChangedVerdict, packets: &Area, change: VerdictChange| {
-            if packets.has_only_icmp_answers() {
-                return;
-            }
-            let interface = changed.interface.as_ref().map(|name| format!(" ({name})")).unwrap_or_default();
-            let endpoint = changed.endpoint.full_name() + &interface;
-            impact.endpoints.insert(endpoint.clone());
-            if changes.len() == CHANGES_MAX && !changes.contains_key(&change) {
-                impact.incomplete.insert(endpoint);
-                return;
-            }
-            let version = Some(packets.family.version());
-            let known = changes.entry(change).or_default().entry(endpoint).or_insert(version);
-            *known = known.filter(|_| *known == version);
-        };
+        let mut impact = RuleImpact::default();
+        let mut budget = Budget::new(may_continue);
+        let mut changes = EndpointsByChange::new();
 
         for changed in in_cluster(before, after, &mut budget).take_while(|_| may_continue()) {
             let packets = changed.packets();
-            add(&changed, &packets, VerdictChange::new(&changed, &packets));
+            impact.record(&mut changes, &changed, &packets, VerdictChange::new(&changed, &packets));
         }
 
         // A second search, with addresses in place of the DNS names, finds the changes for these names.
@@ -125,7 +114,7 @@ impl RuleImpact {
             for changed in in_cluster(&before, &after, &mut budget).take_while(|_| may_continue()) {
                 let packets = changed.packets();
                 if let Some(change) = VerdictChange::by_name(&changed, &packets, &names) {
-                    add(&changed, &packets, change);
+                    impact.record(&mut changes, &changed, &packets, change);
                 }
             }
         }
@@ -144,6 +133,34 @@ impl RuleImpact {
         may_continue().then_some(impact)
     }
 
+    /// Notes that the endpoint of `changed` has this change. If `changes` has no room for it, the endpoint counts as incomplete.
+    fn record(
+        &mut self,
+        changes: &mut EndpointsByChange,
+        changed: &ChangedVerdict,
+        packets: &Area,
+        change: VerdictChange,
+    ) {
+        if packets.has_only_icmp_answers() {
+            return;
+        }
+
+        let interface = changed.interface.as_ref().map(|name| format!(" ({name})")).unwrap_or_default();
+        let endpoint = changed.endpoint.full_name() + &interface;
+        self.endpoints.insert(endpoint.clone());
+        if changes.len() == CHANGES_MAX && !changes.contains_key(&change) {
+            self.incomplete.insert(endpoint);
+            return;
+        }
+
+        // An endpoint that has the change in the other IP version too gets `None`, which stands for both.
+        let version = Some(packets.family.version());
+        let known = changes.entry(change).or_default().entry(endpoint).or_insert(version);
+        if *known != version {
+            *known = None;
+        }
+    }
+
     /// Adds the connections that the policy allows in both states, and that a host forwards in only one.
     fn add_forwarding_for_nat(
         &mut self,
@@ -153,7 +170,9 @@ impl RuleImpact {
     ) {
         let has_other_nat = |host: &&str| before.own_nat_of(host) != after.own_nat_of(host);
         let hosts = Vec::from_iter(Comparison::new(before, after).hosts().filter(has_other_nat));
-        let results = search_hosts(&[before, after], &hosts, &|_| false, may_continue, |search| {
+        // No author expects an effect of some policy here, so only the differences count.
+        let is_stated = |_: &ResourceKey| false;
+        let results = search_hosts(&[before, after], &hosts, &is_stated, may_continue, |search| {
             search.find(&|way, packets| Vec::from_iter(verdict_by_forwarding(search, way, packets)))
         });
 
@@ -265,6 +284,9 @@ fn verdict_by_forwarding(search: &HostSearch<'_>, way: Way, packets: &[Packet]) 
 }
 
 /// The protocols and the ports of each change that is needed for these ports of a row.
+///
+/// A change has one list of each, so "all except 22/tcp" needs two changes: the protocols `!tcp` with all ports, and the protocol `tcp`
+/// with the ports `!22`.
 fn port_fields(ports: &Ports) -> Vec<(Vec<String>, Vec<String>)> {
     let Ports::AllOthers { except } = ports else {
         return Vec::from_iter(

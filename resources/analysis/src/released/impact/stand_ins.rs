@@ -14,7 +14,7 @@ use ipnet::IpNet;
 use crate::evaluator::{self, Area, Changes, Dimension};
 use crate::tracer::PreparedPolicy;
 
-/// These stand for an address without a name. The addresses of the names follow them.
+/// These stand for an address without a name. The addresses of the names follow them: the first name gets 240.0.0.2 and 100::2.
 const UNNAMED_V4: u32 = Ipv4Addr::new(240, 0, 0, 1).to_bits();
 const UNNAMED_V6: u128 = Ipv6Addr::new(0x100, 0, 0, 0, 0, 0, 0, 1).to_bits();
 
@@ -48,7 +48,7 @@ impl StandIns {
 
     /// The names at one end of these packets. There are none if that end also has addresses without a name.
     pub(super) fn names_in(&self, packets: &Area, end: Dimension) -> Vec<String> {
-        let unnamed = unnamed(packets.family);
+        let unnamed = unnamed_address(packets.family);
         if packets.contains(end, unnamed) {
             return Vec::new();
         }
@@ -69,7 +69,7 @@ impl StandIns {
         let mut rules = Vec::new();
         for family in Family::ALL.into_iter().filter(|family| only_family.is_none_or(|only| only == *family))
         {
-            let address = |position: &usize| family.address(unnamed(family) + 1 + *position as u128);
+            let address = |position: &usize| family.address(unnamed_address(family) + 1 + *position as u128);
             let nets: Vec<IpNet> = positions.iter().map(address).map(IpNet::from).collect();
             for nets in IpNet::aggregate(&nets).chunks(NETS_MAX) {
                 let mut rule = rule.clone();
@@ -93,7 +93,7 @@ impl StandIns {
     }
 }
 
-fn unnamed(family: Family) -> u128 {
+fn unnamed_address(family: Family) -> u128 {
     family.select(UNNAMED_V4.into(), UNNAMED_V6)
 }
 
