@@ -1,10 +1,18 @@
 //! Builds the chains that count the first packets of connections at both ends of a span, and trace samples of them. These chains
-//! never drop or change a packet.
+//! never drop or change a packet. A *span* is a range of priorities at one hook in which other tables can drop packets, such as -1 to 1
+//! around the chain INPUT of iptables. The *follower* is the code that collects the trace events of each packet.
 //!
 //! ```text
 //!  before ──► entered: count ──► pick: is the trace on? ──► choose: which class? ──► rate limits ──► start: set nftrace
 //!  (the chains of other tables)
 //!  after  ──► left: count ─────► passed: the connection is not pending any more
+//! ```
+//!
+//! For that example, the rules of the first line begin like this, with shortened names:
+//!
+//! ```text
+//!  before  (hook input, priority -1):  ct state invalid,established,related accept;  not TCP: goto entered;  TCP SYN: goto entered
+//!  entered:                            counter jump pick;  accept
 //! ```
 //!
 //! A connection is *pending* if its first packet has entered a span and has not left it. The source port is ignored. For example,
@@ -93,7 +101,8 @@ type RuleExprs = Vec<Vec<Expr>>;
 
 /// Adds the chains and sets to a table that has the policy.
 pub(crate) fn add_rules(ruleset: &mut Ruleset, watch: &Watch) {
-    add_chain(ruleset, PASSED, Vec::new());
+    // `passed` and each `pick` begin empty. During a trace, the steps below replace them.
+    set_chain(ruleset, PASSED, Vec::new());
     for span in &watch.spans {
         add_counters(ruleset, *span);
     }
@@ -131,9 +140,9 @@ fn add_counters(ruleset: &mut Ruleset, span: Span) {
     // Each `accept` causes the event by which the follower knows where the packet is.
     for (counting, next) in [(ENTERED, span.chain(PICK)), (LEFT, PASSED.to_owned())] {
         let rules = vec![vec![Expr::Counter, Expr::jump(next)], vec![Expr::accept()]];
-        add_chain(ruleset, &span.chain(counting), rules);
+        set_chain(ruleset, &span.chain(counting), rules);
     }
-    add_chain(ruleset, &span.chain(PICK), Vec::new());
+    set_chain(ruleset, &span.chain(PICK), Vec::new());
 }
 
 /// The rules that send the first packets of connections to a chain. Before connection tracking, only the header can tell.
@@ -158,10 +167,10 @@ fn add_shared_objects(ruleset: &mut Ruleset) {
     let mut remember = return_if_over_rate(ruleset, "frequent", ClientAndServer, PENDING_RATE_PER_CONNECTION);
     remember
         .extend(use_sets(ruleset, PENDING, ClientAndServer, KeyUse::Renew(PENDING_SECONDS)).map(Vec::from));
-    add_chain(ruleset, REMEMBER, remember);
+    set_chain(ruleset, REMEMBER, remember);
 
     let passed = use_sets(ruleset, PENDING, ClientAndServer, KeyUse::Delete).map(Vec::from);
-    add_chain(ruleset, PASSED, passed.into());
+    set_chain(ruleset, PASSED, passed.into());
 
     let mut translated = Vec::new();
     for protocol in [TCP, UDP] {
@@ -169,15 +178,16 @@ fn add_shared_objects(ruleset: &mut Ruleset) {
             translated.push(vec![family, Expr::L4Proto { op: Op::Eq, protocol }, record]);
         }
     }
-    add_chain(ruleset, TRANSLATED, translated);
+    set_chain(ruleset, TRANSLATED, translated);
 }
 
 /// Adds the chains that choose the packets to trace in one span, up to `rate` in a second for each class.
 fn add_sampling(ruleset: &mut Ruleset, span: Span, rate: u32) {
-    // A packet from the loopback interface may be traced since the output hook. Then only its destination must be recorded.
+    // The trace of a packet from the loopback interface can have begun at the output hook. Such a packet may not reach `start` in this
+    // span, so `pick` records the destination that it had before DNAT.
     let looped = vec![Expr::interfaces(Side::Source, LOOPBACK), Expr::Dnat, Expr::jump(TRANSLATED)];
     let pick = vec![Expr::NfProtoSet { set: SWITCH.to_owned() }, Expr::goto(span.chain(CHOOSE))];
-    add_chain(ruleset, &span.chain(PICK), vec![looped, pick]);
+    set_chain(ruleset, &span.chain(PICK), vec![looped, pick]);
 
     // A packet to a named port that exceeds the limits of its class returns, and continues as any other packet.
     let is_named = Expr::ProtocolPortSet { side: Side::Destination, set: NAMED_PORTS.to_owned() };
@@ -187,14 +197,14 @@ fn add_sampling(ruleset: &mut Ruleset, span: Span, rate: u32) {
     }
     choose.push(vec![limit(PENDING_RATE), Expr::jump(REMEMBER)]);
     choose.push(vec![Expr::goto(span.chain(OTHER.name))]);
-    add_chain(ruleset, &span.chain(CHOOSE), choose);
+    set_chain(ruleset, &span.chain(CHOOSE), choose);
 
     for class in [NAMED, REPEATED, OTHER] {
         add_class(ruleset, span, &class, rate);
     }
 
     let start = vec![vec![Expr::Trace], vec![Expr::Dnat, Expr::jump(TRANSLATED)], vec![Expr::accept()]];
-    add_chain(ruleset, &span.chain(START), start);
+    set_chain(ruleset, &span.chain(START), start);
 }
 
 /// Adds the chain that starts the trace of a packet, unless the packet exceeds a limit of its class.
@@ -205,7 +215,7 @@ fn add_class(ruleset: &mut Ruleset, span: Span, class: &Class, rate: u32) {
     }
 
     rules.push(vec![limit(rate), Expr::goto(span.chain(START))]);
-    add_chain(ruleset, &span.chain(class.name), rules);
+    set_chain(ruleset, &span.chain(class.name), rules);
 }
 
 /// The rules that leave the chain if more than `rate` packets in a second have the same key.
@@ -245,7 +255,8 @@ fn limit(rate: u32) -> Expr {
     Expr::Limit(RateLimit { rate, per: Per::Second, burst: rate })
 }
 
-fn add_chain(ruleset: &mut Ruleset, name: &str, rules: RuleExprs) {
+/// Adds a regular chain, or replaces the one with this name.
+fn set_chain(ruleset: &mut Ruleset, name: &str, rules: RuleExprs) {
     ruleset.chains.insert(name.to_owned(), Chain::new(labelled(rules)).with_interim(Interim::Empty));
 }
 

@@ -1,4 +1,7 @@
 //! Finds where other tables can drop packets, and to which programs their rules belong.
+//!
+//! A *span* is a range of priorities at one hook, such as -1 to 1 around the chain INPUT of iptables. A `Place` is a rule of another
+//! table, or the policy of one of its chains.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -164,6 +167,7 @@ impl Survey {
     /// Joins the spans that overlap.
     fn join_spans(&mut self) {
         self.spans.sort();
+        // A span that can be joined moves its counters into the one before it, and is removed.
         self.spans.dedup_by(|(next, more), (kept, by_kind)| {
             let Some(joined) = kept.join(*next) else { return false };
             *kept = joined;
@@ -176,11 +180,14 @@ impl Survey {
     }
 }
 
+/// Appends `more` to the counters of one kind. The kind becomes uncounted if either list is `None`, or if both together are too long.
 fn add_counters(by_kind: &mut BTreeMap<DropKind, CountedRules>, kind: DropKind, more: CountedRules) {
     let counters = by_kind.entry(kind).or_insert(Some(Vec::new()));
-    let all = counters.take().zip(more).map(|(first, second)| [first, second].concat());
 
-    *counters = all.filter(|places| places.len() <= COUNTERS_MAX);
+    *counters = match (counters.take(), more) {
+        (Some(known), Some(more)) if known.len() + more.len() <= COUNTERS_MAX => Some([known, more].concat()),
+        _ => None,
+    };
 }
 
 /// The spans of iptables-legacy in the network namespace of the calling thread.
@@ -239,7 +246,11 @@ fn reachable_drops(base: &str, exits: &BTreeMap<&str, Exits>) -> Vec<DroppingRul
             drops.push(DroppingRule { kind: behind_jumps(rule.kind), ..rule.clone() });
         }
         let targets = exits.targets.iter().map(|(target, own)| (target.as_str(), behind_jumps(*own)));
-        waiting.extend(targets.filter(|target| seen.insert(*target)));
+        for target in targets {
+            if seen.insert(target) {
+                waiting.push(target);
+            }
+        }
     }
     drops
 }

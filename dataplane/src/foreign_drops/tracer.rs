@@ -1,4 +1,7 @@
 //! Reads the traced packets, and asks the kernel for what their events lack: rules, names of interfaces, and DNAT.
+//!
+//! A *span* is a range of priorities at one hook in which other tables can drop packets. A *loss* means that its counters have seen more
+//! packets enter than leave. A `Path` sums up the events of one packet, and its `Fate` says whether it has passed or was dropped.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -51,8 +54,8 @@ impl Tracer {
 
     /// The packets that have ended since the last call. Those with an uncertain end are left out.
     pub(super) fn read(&mut self, own: &Netlink, others: &OtherRules, survey: &Survey) -> Vec<FirstPacket> {
-        let (events, has_lost) = self.socket.read();
-        let paths = self.follower.on_batch(&events, has_lost);
+        let (events, has_lost_events) = self.socket.read();
+        let paths = self.follower.on_batch(&events, has_lost_events);
 
         let mut translations = Vec::new();
         if paths.iter().any(|path| path.was_translated) {
@@ -86,6 +89,7 @@ impl Tracer {
         is_dropped.then(|| Fate::Dropped { by: ForeignDrop::default(), is_ban: false })
     }
 
+    /// Describes a packet with its header before DNAT. `None` if it opens no connection, or if a part of its path is not known.
     fn packet(&self, path: &Path, fate: Fate, translations: &[Translation]) -> Option<FirstPacket> {
         let first = path.first?;
         if first.icmp_type.is_some_and(|kind| !ECHO_REQUESTS.contains(&kind)) {

@@ -81,7 +81,10 @@ impl Recorder {
     }
 
     fn on_event(&mut self, event: &TraceEvent, enforced: &Enforced) {
-        self.last_header = event.flow.map(|flow| (event.id, flow)).or(self.last_header);
+        if let Some(flow) = event.flow {
+            self.last_header = Some((event.id, flow));
+        }
+
         let own_chain = (event.table() == self.table).then_some(event.chain.as_str());
         match own_chain {
             Some(START) if event.handle.is_some() => self.begin(event, enforced.revision),
@@ -116,11 +119,14 @@ impl Recorder {
     /// Starts to record a packet. Its id can be that of an earlier packet, which has then ended.
     fn begin(&mut self, event: &TraceEvent, revision: u64) {
         self.finish(event.id, None);
-        let Some((_, flow)) =
-            self.last_header.filter(|(id, _)| *id == event.id && self.open.len() < OPEN_MAX)
-        else {
-            self.recording.incomplete = true;
-            return;
+
+        let has_room = self.open.len() < OPEN_MAX;
+        let flow = match self.last_header {
+            Some((id, flow)) if id == event.id && has_room => flow,
+            _ => {
+                self.recording.incomplete = true;
+                return;
+            }
         };
         let packet = OpenPacket {
             since: Instant::now(),
@@ -159,7 +165,7 @@ impl Recorder {
             steps: open.steps.into_list(),
         };
 
-        // Equal packets share one entry, which counts them.
+        // Equal packets share one entry, which counts them. The count is copied so that the comparison ignores it.
         for known in &mut self.recording.packets {
             packet.count = known.count;
             if packet == *known {

@@ -45,6 +45,7 @@ impl Enforced {
             let chain = |key| (format!("{prefix}{}", names::endpoint(stage, key)), Object::from(key));
             self.endpoints.extend(structure.endpoints.keys().map(chain));
 
+            // Only in the stage `input`, an endpoint can have failsafe chains of its own.
             let own = structure.endpoints.keys().filter(|_| stage == Stage::Input);
             let own = own.flat_map(|key| {
                 failsafe_chains::OWN_CHAINS.map(|purpose| names::of_endpoint(stage, key, purpose))
@@ -114,6 +115,7 @@ impl Steps {
             self.endpoint = Some(endpoint.clone());
         }
 
+        // Find the action of the rule. A chain can be a part of a long list, and `index::owner` returns the chain that has this list.
         let considered = enforced.considered.get(index::owner(&event.chain));
         let action = match &event.outcome {
             TracedVerdict::Enter(target) if samples::denies(target) => Action::Deny,
@@ -139,8 +141,8 @@ impl Steps {
 
         // The fingerprint is before the label.
         let comment = comment().unwrap_or_default();
-        let Ok(label) =
-            comment.split_once(' ').map_or("a rule that was replaced since", |(_, label)| label).parse();
+        let label_text = comment.split_once(' ').map_or("a rule that was replaced since", |(_, label)| label);
+        let Ok(label) = label_text.parse();
         let prefix = &event.chain[..event.chain.len() - chain.len()];
         let inlined = match &label {
             RuleLabel::Policy { policy, .. } => {
@@ -149,6 +151,7 @@ impl Steps {
             _ => None,
         };
 
+        // In the chain of a policy, the matching rule replaces the step without an action that was added when the packet entered.
         let step = match (considered, inlined) {
             (Some(_), _) if is_bookkeeping(&label) => return,
             (Some(step), _) => {
@@ -192,7 +195,8 @@ impl Steps {
     fn push_own(&mut self, step: Step) {
         let step = Step { stage: self.stage.clone(), endpoint: self.endpoint.clone(), ..step };
         // A packet can match several kernel rules of one Log rule.
-        if step.action != Some(Action::Log) || self.list.last() != Some(&step) {
+        let is_repeated_log = step.action == Some(Action::Log) && self.list.last() == Some(&step);
+        if !is_repeated_log {
             self.push(step);
         }
     }

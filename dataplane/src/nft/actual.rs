@@ -2,6 +2,9 @@
 //!
 //! It comes from a listing (`listing`) and is kept up to date by replaying each committed transaction, so that a change
 //! usually needs no listing. Objects that cannot be read are marked as such and are written again.
+//!
+//! A *fingerprint* is the hash of a rule that we write into its comment. A *union* is a set with the addresses of other sets, its
+//! *sources*.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -265,8 +268,10 @@ impl Actual {
         self.unions.clone_from(&wanted.unions);
         for (name, chain) in &wanted.chains {
             let known = self.chains.get_mut(name).into_iter().flat_map(|chain| &mut chain.rules);
-            for (known, rule) in known.zip(chain.rules.iter()).filter(|(known, rule)| !known.shares(rule)) {
-                *known = ActualRule::Committed { rule: rule.clone(), handle: known.handle() };
+            for (known, rule) in known.zip(chain.rules.iter()) {
+                if !known.shares(rule) {
+                    *known = ActualRule::Committed { rule: rule.clone(), handle: known.handle() };
+                }
             }
         }
         for (name, set) in &wanted.sets {
@@ -332,11 +337,13 @@ impl ActualChain {
                 (Some(committed), Some(listed)) => committed == listed,
                 _ => true,
             };
+        let fingerprints_agree = |(committed, listed): (&ActualRule, &ActualRule)| {
+            listed.fingerprint().is_some() && committed.fingerprint() == listed.fingerprint()
+        };
+
         self.hook == listed.hook
             && self.rules.len() == listed.rules.len()
-            && self.rules.iter().zip(&listed.rules).all(|(committed, listed)| {
-                listed.fingerprint().is_some() && committed.fingerprint() == listed.fingerprint()
-            })
+            && self.rules.iter().zip(&listed.rules).all(fingerprints_agree)
             && self.rules.iter().zip(&listed.rules).all(handles_agree)
     }
 }

@@ -54,6 +54,8 @@ pub struct MapElement<'a> {
 /// Compares the table in the kernel with the wanted one.
 pub fn diff<'a>(actual: &'a Actual, wanted: &'a Ruleset) -> Changes<'a> {
     let mut changes = Changes { table_missing: !actual.table, ..Changes::default() };
+
+    // Each pass records the new and changed objects in `changes`, and returns the *stale* ones, which only the kernel has.
     changes.stale_sets =
         each_wanted(&actual.sets, &wanted.sets, |name, actual, set| changes.set(name, actual, set));
     changes.stale_maps =
@@ -141,8 +143,11 @@ fn each_wanted<'a, A, W>(
 ) -> Vec<&'a str> {
     let (mut actual, mut stale) = (actual.iter().peekable(), Vec::new());
     for (name, wanted) in wanted {
-        stale.extend(std::iter::from_fn(|| actual.next_if(|(other, _)| *other < name)));
-        each(name, actual.next_if(|(other, _)| *other == name).map(|(_, actual)| actual), wanted);
+        while let Some(unwanted) = actual.next_if(|(other, _)| *other < name) {
+            stale.push(unwanted);
+        }
+        let same_name = actual.next_if(|(other, _)| *other == name);
+        each(name, same_name.map(|(_, object)| object), wanted);
     }
     stale.into_iter().chain(actual).map(|(name, _)| name.as_str()).collect()
 }

@@ -136,7 +136,10 @@ impl Elements {
     /// The last member that is not after `element`.
     pub fn last_up_to(&self, element: &Element) -> Option<&Element> {
         let (at, position) = self.find(element);
-        let position = position.map_or_else(|next| next.checked_sub(1), Some)?;
+        let position = match position {
+            Ok(equal) => equal,
+            Err(next) => next.checked_sub(1)?,
+        };
         Some(&self.chunks[at][position])
     }
 

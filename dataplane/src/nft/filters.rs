@@ -28,9 +28,10 @@ pub(super) fn is_filter(set: &str) -> bool {
     without_prefix(set).starts_with(FILTER)
 }
 
-/// The sets whose members must change at the same moment as the rules, because of their unions. That is the case if the change creates,
-/// deletes or copies such a union, or gives it other sources. The union then has only the old members of its sources, or only the new
-/// ones. The value is `None` if the sources of the unions in the kernel are not known.
+/// The sources of the unions that a change creates, deletes, copies or gives other sources.
+///
+/// Such a union has only the old members of its sources, or only the new ones. So these sources must change at the same moment as the
+/// rules. The value is `None` if the sources of the unions in the kernel are not known.
 pub(super) struct SwitchedSources<'a>(Option<BTreeSet<&'a str>>);
 
 impl<'a> SwitchedSources<'a> {
@@ -57,6 +58,7 @@ impl<'a> SwitchedSources<'a> {
     }
 }
 
+/// The name of a set without a prefix such as `trial/`.
 fn without_prefix(set: &str) -> &str {
     set.rsplit_once('/').map_or(set, |(_, name)| name)
 }
@@ -104,10 +106,10 @@ impl UnionCache {
                 .unions
                 .remove(name)
                 .filter(|known| known.sources == union.sources && known.sources.is_disjoint(&changed));
-            let (size, mut members) = known.map_or_else(
-                || (sources().map(Elements::len).sum(), None),
-                |known| (known.size, known.members),
-            );
+            let (size, mut members) = match known {
+                Some(known) => (known.size, known.members),
+                None => (sources().map(Elements::len).sum(), None),
+            };
 
             let elements = if size <= UNION_MEMBERS_MAX.min(room) {
                 room -= size;

@@ -44,7 +44,11 @@ pub fn interim_ruleset(wanted: &Ruleset) -> Ruleset {
         let kept = kept(wanted, chain, &mut left);
         for rule in &kept {
             interim.copy_sets(wanted, rule);
-            waiting.extend(targets(wanted, rule).into_iter().filter(|target| seen.insert(target)));
+            for target in targets(wanted, rule) {
+                if seen.insert(target) {
+                    waiting.push_back(target);
+                }
+            }
         }
 
         let is_cut = matches!(chain.interim, Interim::Beginning | Interim::AtLeast(_))
@@ -57,21 +61,22 @@ pub fn interim_ruleset(wanted: &Ruleset) -> Ruleset {
 
 /// The rules of `chain` that the interim ruleset keeps. `left` is the rest of [`RULES_MAX`], which this function reduces.
 fn kept<'a>(wanted: &Ruleset, chain: &'a Chain, left: &mut usize) -> Vec<&'a Rule> {
-    let small = |rule: &&Rule| {
+    let has_only_small_sets = |rule: &&Rule| {
         let mut sets = rule.exprs.iter().filter_map(Expr::set);
         sets.all(|name| wanted.sets.get(name).is_some_and(|set| fits(set, chain.interim)))
     };
 
+    // The number of first rules that do not count against `left`.
     let free = match chain.interim {
         Interim::Empty => return Vec::new(),
         Interim::Last => return Vec::from_iter(chain.rules.last()),
-        Interim::Whole => return chain.rules.iter().filter(small).collect(),
+        Interim::Whole => return chain.rules.iter().filter(has_only_small_sets).collect(),
         Interim::AtLeast(rules) => rules,
         Interim::Beginning => 0,
     };
 
     let room = if chain.rules.len() > free + *left { BEGINNING_RULES.min(*left) } else { *left };
-    let kept: Vec<&Rule> = chain.rules.iter().take(free + room).take_while(small).collect();
+    let kept: Vec<&Rule> = chain.rules.iter().take(free + room).take_while(has_only_small_sets).collect();
     *left -= kept.len().saturating_sub(free);
     kept
 }

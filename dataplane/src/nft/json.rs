@@ -42,7 +42,8 @@ fn commands(table: &str, operation: &Operation) -> Option<Vec<Value>> {
             let removed = members(*kind, &delta.removed);
             let remove = (!removed.is_empty()).then(|| delete_elements(object(name), removed));
             let added = members(*kind, &delta.added);
-            let add = (!added.is_empty()).then(|| add_set(object(name), *kind, false, added));
+            let is_timed = false;
+            let add = (!added.is_empty()).then(|| add_set(object(name), *kind, is_timed, added));
             remove.into_iter().chain(add).collect()
         }
         Operation::RefillSet { name, set } => vec![
@@ -51,9 +52,10 @@ fn commands(table: &str, operation: &Operation) -> Option<Vec<Value>> {
         ],
         Operation::FillTimedSet { name, kind, members: new, timeout } => {
             let seconds = whole_seconds(*timeout);
-            let timed = |member| json!({ "elem": { "val": member, "timeout": seconds } });
-            let new = members(*kind, new.iter()).into_iter().map(timed).collect();
-            vec![json!({ "flush": { "set": object(name) } }), add_set(object(name), *kind, true, new)]
+            let with_timeout = |member| json!({ "elem": { "val": member, "timeout": seconds } });
+            let new = members(*kind, new.iter()).into_iter().map(with_timeout).collect();
+            let is_timed = true;
+            vec![json!({ "flush": { "set": object(name) } }), add_set(object(name), *kind, is_timed, new)]
         }
         Operation::AddMap { name } => vec![add_map(object(name))],
         Operation::DeleteMap { name } => delete("map", name),

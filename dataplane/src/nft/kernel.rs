@@ -1,4 +1,6 @@
 //! Implements `Nft` for the kernel: the `nft` program for changes of the structure, netlink for set members, listings and events.
+//!
+//! The *generation* is the kernel's count of commits to any table. A *terse* listing has no members of sets and maps.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -71,7 +73,7 @@ impl Kernel {
     ) -> Result<u32, NetlinkError> {
         for _ in 0..STALE_ATTEMPTS {
             let generation = netlink.tables().generation()?;
-            let changed = if members(transaction) <= INLINE_MEMBERS {
+            let changed = if changed_members(transaction) <= INLINE_MEMBERS {
                 send(netlink, &self.table, transaction, generation)
             } else {
                 let (netlink, table, transaction) =
@@ -200,7 +202,7 @@ fn send(
 }
 
 /// The number of members that a transaction adds or removes.
-fn members(transaction: &[Operation]) -> usize {
+fn changed_members(transaction: &[Operation]) -> usize {
     let members = |operation: &Operation| match operation {
         Operation::ChangeSet { delta, .. } => delta.added.len() + delta.removed.len(),
         Operation::AddSet { set, .. } | Operation::RefillSet { set, .. } => members_max(set),
@@ -237,9 +239,11 @@ impl Nft for Kernel {
     }
 
     async fn run(&mut self, transaction: &[Operation]) -> Result<Generations, NftError> {
-        self.members = self.members.map(|known| known.saturating_add(members(transaction)));
+        self.members = self.members.map(|known| known.saturating_add(changed_members(transaction)));
         // The transactions that fill a large set cause more events than the buffer holds, and lost events cause an audit.
-        self.events.iter_mut().for_each(Events::empty_buffer);
+        if let Some(events) = &mut self.events {
+            events.empty_buffer();
+        }
 
         if let [only @ Operation::AddRule { chain, rule }] = transaction
             && only.adds_hold()
@@ -247,8 +251,9 @@ impl Nft for Kernel {
             return self.add_hold(chain, rule);
         }
 
-        let Some(netlink) = self.netlink.clone().filter(|_| changes_only_members(transaction)) else {
-            return self.run_nft(transaction).await;
+        let netlink = match &self.netlink {
+            Some(netlink) if changes_only_members(transaction) => Arc::clone(netlink),
+            _ => return self.run_nft(transaction).await,
         };
         match self.change_members(&netlink, transaction).await {
             Ok(after) => Ok(Generations { before: Some(after.wrapping_sub(1)), after: Some(after) }),

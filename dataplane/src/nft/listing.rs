@@ -96,8 +96,8 @@ pub fn parse(table: &str, text: &str) -> Result<Actual, ListingError> {
     let listing: Listing = serde_json::from_str(text).map_err(|error| ListingError(error.to_string()))?;
     let mut actual = Actual::default();
     for (kind, object) in listing.nftables.into_iter().flatten() {
-        if object.fields.get(if kind == "table" { "name" } else { "table" }).is_some_and(|name| name == table)
-        {
+        let table_field = if kind == "table" { "name" } else { "table" };
+        if object.fields.get(table_field).is_some_and(|name| name == table) {
             read(&mut actual, &kind, &object);
         }
     }
@@ -130,9 +130,9 @@ fn hook(fields: &Map<String, Value>) -> ActualHook {
     let point = HOOKS.into_iter().find(|known| script::hook_point(*known) == point);
     let priority =
         fields.get("prio").and_then(Value::as_i64).and_then(|priority| i32::try_from(priority).ok());
-    let is_ours = text("policy") == Some("accept");
+    let could_be_ours = text("policy") == Some("accept") && !fields.contains_key("dev");
     match (point, priority) {
-        (Some(point), Some(priority)) if is_ours && !fields.contains_key("dev") => {
+        (Some(point), Some(priority)) if could_be_ours => {
             Hook::of_type(text("type").unwrap_or_default(), point, priority)
                 .map_or(ActualHook::Unknown, ActualHook::Known)
         }

@@ -72,7 +72,8 @@ fn interim_first(wanted: &Ruleset, before: Option<Operation>) -> Vec<Transaction
     let interim = interim_ruleset(wanted);
     let load_interim = plan(&Actual::default(), &interim, LoadMode::Direct).into_iter().flatten();
     let load_wanted = plan(&Actual::committed(&interim), wanted, LoadMode::Direct);
-    [before.into_iter().chain(load_interim).collect()].into_iter().chain(load_wanted).collect()
+    let first: Transaction = before.into_iter().chain(load_interim).collect();
+    [first].into_iter().chain(load_wanted).collect()
 }
 
 /// Orders the changes into the steps that the header describes.
@@ -90,7 +91,7 @@ fn steps<'a>(mut changes: Changes<'a>, actual: &Actual, wanted: &'a Ruleset) -> 
     let changes = &changes;
 
     // Each of three groups of sets changes its members at other moments.
-    let (copied_sets, other_sets): (_, Vec<_>) =
+    let (sets_with_copy, other_sets): (_, Vec<_>) =
         changes.changed_sets.iter().partition(|(name, _)| copied.contains(*name));
     let (filters, other_sets) = other_sets.into_iter().partition(|(name, _)| is_filter(name));
     let [wider_filters, narrower_filters] = additions_and_removals(filters);
@@ -102,24 +103,27 @@ fn steps<'a>(mut changes: Changes<'a>, actual: &Actual, wanted: &'a Ruleset) -> 
     let (large, small): (Vec<_>, Vec<_>) = new_sets.partition(|(_, set)| set.elements.len() > LARGE_MEMBERS);
 
     let (prepare, switch) = (prepare(changes, small, &copied), switch(changes, &copied));
-    let separate = prepare.len() > PREPARED_OPERATIONS_MAX
+    let needs_separate_switch = prepare.len() > PREPARED_OPERATIONS_MAX
         || reaches_new_chain(changes)
         || changes.new_sets.values().any(|set| set.kind.is_interval())
         || copied.iter().any(|name| wanted.sets.get(*name).is_some_and(|set| set.kind.is_interval()));
 
     let refill =
         |(name, set): (&&str, &&Set)| Operation::RefillSet { name: (*name).to_owned(), set: (*set).clone() };
+
+    // The steps up to the switch.
     let mut plan = vec![changes.refilled_sets.iter().map(refill).collect()];
     plan.extend(fill(&large, changes.table_missing));
     plan.extend([wider_filters, additions_first]);
-    if separate {
+    if needs_separate_switch {
         plan.extend(prepare.chunks(PREPARED_OPERATIONS_MAX).map(<[_]>::to_vec));
         plan.push(switch);
     } else {
         plan.push([prepare, switch].concat());
     }
 
-    plan.extend(additions_and_removals(copied_sets));
+    // The rules use the copies here, so the original sets can change. Then the rules return to them, and the rest is cleaned up.
+    plan.extend(additions_and_removals(sets_with_copy));
     plan.extend([
         return_to_sets(changes, &copied),
         removals_last,
@@ -177,11 +181,14 @@ fn copied_sets<'a>(changes: &Changes<'a>, actual: &Actual, wanted: &Ruleset) -> 
     let mut copied: BTreeSet<&str> =
         filters.into_iter().filter(|(_, (_, delta))| overlaps(delta)).map(|(name, _)| *name).collect();
 
+    // A source of a union needs a copy if the change replaces that union.
     if !others.is_empty() {
         let sources = SwitchedSources::new(actual, wanted, &copied);
         for (name, (_, delta)) in others {
             let kept = wanted.sets[*name].elements.len() - delta.added.len();
-            copied.extend(sources.may_contain(name, kept).then_some(name));
+            if sources.may_contain(name, kept) {
+                copied.insert(*name);
+            }
         }
     }
     copied.extend(changed_with_rules(changes, actual).into_iter().filter(|name| !is_filter(name)));

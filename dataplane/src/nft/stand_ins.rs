@@ -1,5 +1,7 @@
 //! Replaces the statements for which the kernel has no module, so that it accepts the rest of the table.
 //!
+//! A *stand-in* is such a replacement: for example, `drop` for `reject`, or a counter for `log`.
+//!
 //! A stand-in never lets a packet pass that the real rule stops or sends elsewhere. Without its translation, a connection would reach
 //! a port of the host itself, or leave with a private source, so it is dropped. Each rule keeps its place and its label.
 
@@ -44,7 +46,8 @@ pub(crate) fn chain(wanted: &Chain, missing: &[Feature]) -> Chain {
     let skips_limits = wanted.interim == Interim::Last && missing.contains(&features::LIMIT);
 
     for (index, rule) in wanted.rules.iter().enumerate() {
-        if skips_limits && index + 1 < wanted.rules.len() {
+        let is_last = index + 1 == wanted.rules.len();
+        if skips_limits && !is_last {
             *chain.rules_mut()[index].exprs_mut() = vec![Expr::Counter];
         } else if missing.iter().any(|feature| rule_needs(rule, *feature)) {
             *chain.rules_mut()[index].exprs_mut() = stand_in(rule);

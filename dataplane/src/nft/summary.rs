@@ -50,6 +50,7 @@ impl TableSummary {
     /// Summarizes a script.
     pub fn of_script(script: &str) -> TableSummary {
         let mut summary = TableSummary::default();
+        // The set, map or chain whose block is open. Blocks are indented by two spaces, and appended commands are not.
         let mut object: Option<(String, Content)> = None;
         for line in script.lines() {
             match (&mut object, line.strip_prefix("  ")) {

@@ -72,6 +72,7 @@ impl Counters {
 
     /// All rules with a counter, and those that were deleted since the last call. The first call has their whole values.
     pub fn read(&mut self) -> io::Result<Vec<Count>> {
+        // First the rules that were deleted since the last call, from the announcements.
         let mut counts = Vec::new();
         read_waiting(&self.announcements, self.netlink.tables.socket().parts().1, READ_MAX, |message| {
             if message.kind == DELETED_RULE {
@@ -84,6 +85,7 @@ impl Counters {
             deleted.packets = since(before, deleted.packets);
         }
 
+        // Then the rules that exist. Each takes its earlier value out of `missing`, so only those that are gone stay there.
         let listed = self.netlink.tables.dump(
             GET_RULE,
             |request| name_table(request, &self.table),
@@ -125,6 +127,7 @@ fn since(before: Option<u64>, now: u64) -> u64 {
 
 /// Reads a rule of our table, with the whole value of its counter. `None` for a rule without a counter or without a label.
 fn count(table: &str, rule: &Message<'_>) -> Option<Count> {
+    // The data of the rule's expressions with this name.
     let named = |name: &'static [u8]| {
         let expressions = attributes(rule.attribute(RULE_EXPRESSIONS).unwrap_or_default());
         expressions.filter_map(move |(_, expression)| {
@@ -134,9 +137,13 @@ fn count(table: &str, rule: &Message<'_>) -> Option<Count> {
     };
 
     let counter = named(b"counter\0").next()?;
-    let comment = comment(rule).filter(|_| {
-        rule.payload.first() == Some(&INET) && rule.attribute(TABLE_NAME).map(text).as_deref() == Some(table)
-    })?;
+    let comment = comment(rule)?;
+    let is_in_our_table =
+        rule.payload.first() == Some(&INET) && rule.attribute(TABLE_NAME).map(text).as_deref() == Some(table);
+    if !is_in_our_table {
+        return None;
+    }
+
     let (fingerprint, label) = comment.split_once(' ')?;
     Some(Count {
         chain: text(rule.attribute(RULE_CHAIN)?),

@@ -222,15 +222,18 @@ fn edge(element: &[u8]) -> Option<Edge> {
 /// of its family has no end, and nft adds an end before the first member.
 fn prefixes(mut edges: Vec<Edge>) -> Option<Elements> {
     edges.sort_unstable();
+    // IPv4 addresses move to the high bits, so that the same arithmetic works for both families.
     let number = |address: IpAddr| match address {
         IpAddr::V4(address) => u128::from(address.to_bits()) << 96,
         IpAddr::V6(address) => address.to_bits(),
     };
     let prefix = |(position, (first, _)): (usize, &Edge)| {
+        // For 10.0.0.0 with the end 10.0.1.0, `host_part` has 24 zeros and then only ones, so the interval is 10.0.0.0/24.
         let end = edges.get(position + 1).map_or(0, |(end, _)| number(*end));
         let host_part = end.wrapping_sub(number(*first)).wrapping_sub(1);
         let net = IpNet::new(*first, u8::try_from(host_part.leading_zeros()).ok()?).ok()?;
-        let is_prefix = host_part & host_part.wrapping_add(1) == 0 && net.network() == *first;
+        let is_size_power_of_two = host_part & host_part.wrapping_add(1) == 0;
+        let is_prefix = is_size_power_of_two && net.network() == *first;
         is_prefix.then_some(Element::Net(net))
     };
     edges.iter().enumerate().filter(|(_, (_, begins))| *begins).map(prefix).collect()

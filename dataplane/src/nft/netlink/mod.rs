@@ -128,13 +128,16 @@ impl Netlink {
         loop {
             let answered = socket.receive(|answer| {
                 let Some(errno) = answer.errno().filter(|_| answer.kind == NLMSG_ERROR) else { return false };
-                if errno != 0 && refused.is_none() && (batch.first..=batch.last).contains(&answer.sequence) {
+                let is_of_batch = (batch.first..=batch.last).contains(&answer.sequence);
+                if errno != 0 && is_of_batch && refused.is_none() {
+                    // The first message only begins the batch, so `sets` starts with the second one.
                     let set = answer
                         .sequence
                         .checked_sub(batch.first + 1)
                         .and_then(|at| batch.sets.get(at as usize));
                     refused = Some((errno, set.cloned().unwrap_or_default()));
                 }
+                // A response to the first or the last message ends the wait.
                 answer.sequence == batch.last || answer.sequence == batch.first
             })?;
             if answered {

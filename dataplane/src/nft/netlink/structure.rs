@@ -176,6 +176,7 @@ fn declaration(message: &Message<'_>) -> Option<Declaration> {
     })
 }
 
+/// The number that nft gives to the concatenated key of such a set.
 fn packet_key_type(kind: SetKind) -> u32 {
     let number = |name| match name {
         "ipv4_addr" => IPV4_TYPE,
@@ -189,7 +190,10 @@ fn packet_key_type(kind: SetKind) -> u32 {
 impl Declaration {
     /// `None` for a set that this program never creates.
     fn empty_set(&self) -> Option<Set> {
-        let size = self.size.filter(|size| *size != DEFAULT_DYNAMIC_SIZE || self.flags & DYNAMIC == 0);
+        // The kernel gives its default size to a dynamic set that was declared without one.
+        let has_default_size = self.flags & DYNAMIC != 0 && self.size == Some(DEFAULT_DYNAMIC_SIZE);
+        let size = if has_default_size { None } else { self.size };
+
         let kind = match (self.key_type, self.flags & !TIMED) {
             (_, DYNAMIC) if size == Some(PACKET_KEYS_MAX) => {
                 SetKind::of_packets().find(|kind| packet_key_type(*kind) == self.key_type)?
