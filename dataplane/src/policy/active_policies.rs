@@ -1,5 +1,7 @@
 //! All policies, and the endpoints of this node that each of them selects.
 //!
+//! The *scope* of a policy decides to which endpoints it applies: it is the selector, and whether the policy is untracked.
+//!
 //! Policies with the same scope are matched together, and endpoints with the same scopes share their lists of policies. For example,
 //! 1,000 policies for `role == 'web'` cost one match for each endpoint, and all web endpoints have one list. A changed policy edits
 //! only the lists that contain it.
@@ -49,7 +51,8 @@ impl ActivePolicies {
     /// Adds or replaces a policy. `refusal` is the validation error, if there is one. Returns whether this node is concerned.
     pub(crate) fn set_policy(&mut self, key: &ResourceKey, spec: &PolicySpec, refusal: Option<&str>) -> bool {
         // Other staged actions have no rules, or are suggestions of other programs.
-        if key.kind.enforced_kind().is_some() && !matches!(spec.staged_action.as_str(), "" | "Set") {
+        let is_staged = key.kind.enforced_kind().is_some();
+        if is_staged && !matches!(spec.staged_action.as_str(), "" | "Set") {
             return self.remove_policy(key);
         }
 
@@ -162,34 +165,41 @@ impl ActivePolicies {
         endpoints: &BTreeMap<ResourceKey, Arc<AnyResource>>,
         in_use: &BTreeSet<&ResourceKey>,
     ) {
-        let mut of_endpoints = BTreeMap::new();
-        let mut selected = BTreeMap::new();
+        // The fields of `self` keep the old state until the end, because new lists are derived from the old ones.
+        let mut new_scopes = BTreeMap::new();
+        let mut new_selected = BTreeMap::new();
         let mut used_lists = BTreeSet::new();
         let mut previous: Option<Arc<Scopes>> = None;
 
         for (key, endpoint) in endpoints {
             let scopes: Scopes = self.matching(key).filter(|scope| has_effect(scope, endpoint)).collect();
-            let scopes = match selected.get_key_value(&scopes) {
+            let scopes = match new_selected.get_key_value(&scopes) {
                 Some((known, _)) => Arc::clone(known),
                 None => {
-                    let neighbour =
-                        previous.as_deref().and_then(|scopes| Some((scopes, selected.get(scopes)?)));
-                    let policies = self.derive(&scopes, [self.of_endpoint(key), neighbour]);
+                    let of_previous_endpoint =
+                        previous.as_deref().and_then(|scopes| Some((scopes, new_selected.get(scopes)?)));
+                    let policies = self.derive(&scopes, [self.of_endpoint(key), of_previous_endpoint]);
                     let scopes = Arc::new(scopes);
-                    selected.insert(Arc::clone(&scopes), policies);
+                    new_selected.insert(Arc::clone(&scopes), policies);
                     scopes
                 }
             };
-            used_lists.extend(in_use.contains(key).then(|| Arc::clone(&scopes)));
-            of_endpoints.insert(key.clone(), Arc::clone(&scopes));
+            if in_use.contains(key) {
+                used_lists.insert(Arc::clone(&scopes));
+            }
+            new_scopes.insert(key.clone(), Arc::clone(&scopes));
             previous = Some(scopes);
         }
 
-        let used: Scopes = used_lists.iter().flat_map(|scopes| scopes.iter()).cloned().collect();
-        edits(&self.by_scope, &self.used_scopes, &used)
-            .for_each(|(edit, policy)| self.used.edit(edit, policy));
+        let new_used_scopes: Scopes = used_lists.iter().flat_map(|scopes| scopes.iter()).cloned().collect();
+        for (edit, policy) in edits(&self.by_scope, &self.used_scopes, &new_used_scopes) {
+            self.used.edit(edit, policy);
+        }
         self.used.lists_by_selector = count_selectors(&used_lists);
-        (self.scopes, self.selected, self.used_scopes) = (of_endpoints, selected, used);
+
+        self.scopes = new_scopes;
+        self.selected = new_selected;
+        self.used_scopes = new_used_scopes;
     }
 
     /// The policies of these scopes. For a new combination of scopes, it edits a copy of the most similar one among `others`, so that

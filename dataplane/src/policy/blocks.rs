@@ -44,7 +44,13 @@ impl Blocks {
 
         // Update the index of the bans, and find the end of the version that is replaced.
         let owned = self.bans.entry(owner.to_owned()).or_default();
-        let before = owned.iter_mut().find_map(|(end, nets)| nets.remove(&Element::Net(net)).then_some(*end));
+        let mut before = None;
+        for (end, nets) in owned.iter_mut() {
+            if nets.remove(&Element::Net(net)) {
+                before = Some(*end);
+                break;
+            }
+        }
         if let Some(ban) = ban {
             owned.entry(ban.end).or_default().insert(Element::Net(net));
         }
@@ -55,6 +61,7 @@ impl Blocks {
             self.bans.remove(owner);
         }
 
+        // Update the members of the sets.
         if let Some(ban) = ban {
             self.change(net, ban.end, PrefixSet::add);
         }

@@ -1,4 +1,7 @@
 //! Adds the addresses that hosts report to the HostEndpoints without `expectedIPs`, and finds the hosts on the links of this one.
+//!
+//! A host on the same link can send from its IPv6 link-local address, such as fe80::1. That address identifies it only on this link. So a
+//! selector that matches such a *neighbour* needs the address together with the interface of this host.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -39,7 +42,7 @@ impl HostAddresses {
         self.by_node.insert((node.to_owned(), key.name.clone()));
         let completed = self.complete(&endpoint);
         self.endpoints.insert(key.clone(), endpoint);
-        self.find_on_links(key);
+        self.update_neighbour(key);
         Some(completed)
     }
 
@@ -58,7 +61,9 @@ impl HostAddresses {
         });
         let changed = Vec::from_iter(changed.map(|(key, endpoint)| (key.clone(), self.complete(endpoint))));
 
-        changed.iter().for_each(|(key, _)| self.find_on_links(key));
+        for (key, _) in &changed {
+            self.update_neighbour(key);
+        }
         changed
     }
 
@@ -71,7 +76,10 @@ impl HostAddresses {
 
         if links != self.links {
             self.links = links;
-            Vec::from_iter(self.endpoints.keys().cloned()).iter().for_each(|key| self.find_on_links(key));
+            let keys = Vec::from_iter(self.endpoints.keys().cloned());
+            for key in &keys {
+                self.update_neighbour(key);
+            }
         }
     }
 
@@ -81,7 +89,7 @@ impl HostAddresses {
     }
 
     /// Updates the entry of one endpoint in `neighbours`.
-    fn find_on_links(&mut self, key: &ResourceKey) {
+    fn update_neighbour(&mut self, key: &ResourceKey) {
         let Some(AnyResource::HostEndpoint(endpoint)) = self.endpoints.get(key).map(Arc::as_ref) else {
             return;
         };
@@ -103,8 +111,13 @@ impl HostAddresses {
         let mut completed = AnyResource::clone(endpoint);
         self.reported.complete(&mut completed);
         // If the host reports nothing, the copy would only use memory.
-        if reporting_node(&completed).is_some() { Arc::clone(endpoint) } else { Arc::new(completed) }
+        if lacks_addresses(&completed) { Arc::clone(endpoint) } else { Arc::new(completed) }
     }
+}
+
+/// Whether this is a HostEndpoint without `expectedIPs`.
+fn lacks_addresses(endpoint: &AnyResource) -> bool {
+    reporting_node(endpoint).is_some()
 }
 
 /// The node that reports the addresses of a HostEndpoint without `expectedIPs`. `None` for all other resources.

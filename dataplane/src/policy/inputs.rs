@@ -123,17 +123,18 @@ impl Inputs {
     ) -> Option<ResourceChange> {
         let now = resource.map(|resource| validated(without_status(resource)));
         let is_ignored = matches!(key.kind, Kind::NodeReport | Kind::ClusterInformation);
-        let has_effect = key.kind.info().no_effect.is_none() || key.kind.enforced_kind().is_some();
+        let is_staged = key.kind.enforced_kind().is_some();
+        let has_effect = key.kind.info().no_effect.is_none() || is_staged;
         if is_ignored || !has_effect {
             return None;
         }
 
-        let was_unusable = match now.as_ref().filter(|now| now.problem().is_some()) {
-            Some(now) => self.unusable.insert(key.clone(), now.clone()),
-            None => self.unusable.remove(&key),
+        let earlier_unusable = match &now {
+            Some(now) if now.problem().is_some() => self.unusable.insert(key.clone(), now.clone()),
+            _ => self.unusable.remove(&key),
         };
         if POLICIES.contains(&key.kind) {
-            return Some(ResourceChange { key, before: was_unusable, now });
+            return Some(ResourceChange { key, before: earlier_unusable, now });
         }
 
         let known = self.resources.entry(key.kind).or_default();

@@ -4,6 +4,9 @@
 //! sets (`nets`) of the whole cluster contribute members. Contributors are counted, so an address stays until the last
 //! resource that has it is gone. The time for a change depends on the number of changed members, hardly on the size of
 //! the set. Large network sets are not in the sets of their selectors, but in shared sets (`shared_sets`).
+//!
+//! An *IP set* has the addresses, or the named ports, that a selector in a rule stands for. To *place* a network set is to choose the sets
+//! that get its networks: either one shared set, or the IP set of each selector that matches it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -79,14 +82,14 @@ impl IpSets {
             None => self.index.remove_item(&key),
         };
 
-        let is_set = NETWORK_SETS.contains(&key.kind);
-        let known = if is_set { &mut self.network_sets } else { &mut self.endpoints };
+        let is_of_network_set = NETWORK_SETS.contains(&key.kind);
+        let known = if is_of_network_set { &mut self.network_sets } else { &mut self.endpoints };
         let before = match &resource {
             Some(new) => known.insert(Arc::clone(&key), Arc::clone(new)),
             None => known.remove(&key),
         };
 
-        if is_set {
+        if is_of_network_set {
             // Placing the network sets goes through all of them, which is needless for one that no rule uses.
             let is_used = self.index.matched_by(&key).any(|id| self.uses.contains_key(id));
             self.is_outdated |= is_used || self.placed.contains_key(&key);
@@ -197,6 +200,8 @@ impl IpSets {
             self.shared.entry(id).or_default().selectors = selectors;
         }
 
+        // A network set changes its networks in the sets that it stays in, adds them to those it joins, and takes them out of those it
+        // leaves.
         let mut earlier = std::mem::take(&mut self.placed);
         for (key, (new, sets)) in &placements {
             let (old, old_sets) = earlier.remove(key).unwrap_or_else(|| (Arc::clone(new), Arc::default()));
@@ -215,6 +220,7 @@ impl IpSets {
             );
         }
 
+        // The remaining network sets are deleted, or no rule uses them.
         for (old, sets) in earlier.into_values() {
             self.replace(sets.iter(), addresses_of(&old), &[]);
         }

@@ -305,11 +305,9 @@ impl<S: Ord + Clone, I: Ord + Clone> LabelIndex<S, I> {
         at.present.remove(id);
         if let RequiredLabel::Values(_, values) = &required_label {
             for value in values {
-                if at
-                    .values
-                    .get_mut(value)
-                    .is_some_and(|selectors| selectors.remove(id) && selectors.is_empty())
-                {
+                let Some(selectors) = at.values.get_mut(value) else { continue };
+                let was_listed = selectors.remove(id);
+                if was_listed && selectors.is_empty() {
                     at.values.remove(value);
                 }
             }

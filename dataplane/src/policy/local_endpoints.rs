@@ -75,7 +75,10 @@ pub(crate) fn resolve(
     let mut found = resolver.find(&matches);
     let states = matches.iter().map(|(key, wanted)| ((*key).clone(), resolver.state(key, wanted, &found)));
     found.states = states.collect();
-    if found.any_interface.is_none() && !found.bindings.is_empty() {
+
+    // Each HostEndpoint with a name or with addresses has a binding.
+    let has_only_specific_endpoints = found.any_interface.is_none() && !found.bindings.is_empty();
+    if has_only_specific_endpoints {
         found.uncovered = resolver.uncovered(&found);
     }
     found
@@ -146,7 +149,7 @@ impl Resolver<'_> {
 
         // An endpoint that matches an interface takes precedence over one that has only protected it before.
         let mut found = LocalEndpoints::default();
-        for interface in all.into_iter().filter(|name| self.is_allowed(name)) {
+        for interface in all.into_iter().filter(|name| self.can_have_host_endpoint(name)) {
             // Sorted by name, so the smallest name applies.
             let matching =
                 matches.iter().find(|(_, wanted)| self.applies(wanted, interface)).map(|(key, _)| *key);
@@ -200,7 +203,7 @@ impl Resolver<'_> {
         }
     }
 
-    fn is_allowed(&self, interface: &str) -> bool {
+    fn can_have_host_endpoint(&self, interface: &str) -> bool {
         !self.exclude.contains(interface) && self.workload_prefix(interface).is_none()
     }
 
@@ -222,8 +225,9 @@ impl Resolver<'_> {
             .iter()
             .filter_map(|(name, interface)| Some((interface.on_top_of.as_ref()?, name)));
         let pairs: Vec<(&String, &String)> =
-            ports.chain(stacked).filter(|(_, upper)| self.is_allowed(upper)).collect();
+            ports.chain(stacked).filter(|(_, upper)| self.can_have_host_endpoint(upper)).collect();
 
+        // Only an interface that its endpoint's binding remembers passes that endpoint on.
         let mut protected = found.interfaces.clone();
         protected.retain(|name, key| {
             found.bindings.get(&key.name).is_some_and(|binding| binding.names.contains(name))
@@ -307,6 +311,7 @@ impl Resolver<'_> {
             return error(self.why_unused(wanted, found));
         }
 
+        // The packets of a port arrive at its bridge, so the endpoint must have that bridge too.
         let port = |name: &String| Some((name.clone(), self.interfaces.get(name)?.port_of.clone()?));
         if let Some((name, bridge)) = used.iter().filter_map(port).find(|(_, bridge)| !used.contains(bridge))
         {

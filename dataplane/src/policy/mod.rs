@@ -242,10 +242,13 @@ impl Calculator {
         };
 
         // Refusals are in the report, and the report is made together with the structure.
-        let refused =
+        let has_problem =
             |known: &Option<StoredResource>| known.as_ref().and_then(StoredResource::problem).is_some();
-        let changed =
-            if refused(&change.before) || refused(&change.now) { Changed::Structure } else { changed };
+        let changed = if has_problem(&change.before) || has_problem(&change.now) {
+            Changed::Structure
+        } else {
+            changed
+        };
         self.changed = self.changed.max(changed);
     }
 
@@ -331,6 +334,7 @@ impl Calculator {
             profiles: &self.profiles,
             interfaces: self.interfaces.as_ref()?,
             bindings: &self.bindings,
+            // The last result stays valid if nothing but policies and members has changed.
             local_endpoints: self.local_endpoints.take().filter(|_| self.changed == Changed::Policies),
         };
         Some(inputs.resolve())

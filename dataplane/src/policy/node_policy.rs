@@ -1,5 +1,8 @@
 //! Combines the stored objects into the policy of this node: its settings, the endpoint of each interface, the policies of each
 //! endpoint, and the report. This step keeps no state of its own.
+//!
+//! An object is *unusable* if it is invalid, or if this version cannot enforce it. The *scope* of a policy is its selector, and whether it
+//! is untracked. The type `Scope` in this file is another thing: it says what the protection of a host covers.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::rc::Rc;
@@ -84,6 +87,7 @@ impl NodePolicyInputs<'_> {
             rule_bindings: Bindings::new(),
         };
 
+        // The report has all endpoints, but only those with an interface get rules.
         resolved.retain(|key, _| in_use.contains(key));
         self.add_rules(resolved.values(), &mut node_policy);
 
@@ -179,7 +183,7 @@ impl NodePolicyInputs<'_> {
         // Usually no object is unusable.
         self.inputs.unusable().next()?;
 
-        let policies = || {
+        let enforced_policies = || {
             tiered
                 .scopes
                 .iter()
@@ -192,7 +196,7 @@ impl NodePolicyInputs<'_> {
         let tiers = tiers.into_iter().map(|tier| ResourceKey::global(Kind::Tier, tier));
 
         let rules = || {
-            policies()
+            enforced_policies()
                 .map(|policy| policy.prepared())
                 .chain(profiles.iter().filter_map(|name| self.profiles.get(name)))
         };
@@ -262,7 +266,7 @@ impl NodePolicyInputs<'_> {
         let (mut profiles, mut counted) = (BTreeSet::new(), HashSet::new());
         for resolved in endpoints {
             profiles.extend(&resolved.profiles);
-            // The chains for staged policies repeat the rules of their tiers.
+            // The chains for staged policies repeat the rules of their tiers. Endpoints with the same policies count only once.
             if !sets.0.is_empty() && counted.insert(Rc::as_ptr(&resolved.tiered)) {
                 let tiers = resolved.endpoint.staged.values().flatten();
                 let repeated = tiers.flat_map(|tier| tier.ingress.iter().chain(tier.egress.iter()));

@@ -2,6 +2,8 @@
 //!
 //! If a policy that selects the endpoint cannot be enforced, the endpoint denies everything except failsafe ports, and
 //! forwarded packets too if the policy has applyOnForward.
+//!
+//! A *scope* is the selector of a policy, and whether it is untracked. Endpoints with the same scopes have the same policies.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -123,7 +125,10 @@ pub(crate) fn resolve<'a>(
         tiered: Rc::clone(tiered),
         profiles: listed_profiles,
         problem: String::new(),
-        refusals: refs.iter().filter_map(|profile| missing(profile, &endpoint.key(), profiles)).collect(),
+        refusals: refs
+            .iter()
+            .filter_map(|profile| refusal_if_missing(profile, &endpoint.key(), profiles))
+            .collect(),
     };
 
     resolved.refusals.extend(
@@ -138,7 +143,9 @@ pub(crate) fn resolve<'a>(
             resolved.problem = format!("{name} cannot be enforced, everything is denied: {reason}");
         }
         resolved.endpoint.denied.insert(PolicyClass::Normal);
-        resolved.endpoint.denied.extend(policy.applies_on_forward.then_some(PolicyClass::Forward));
+        if policy.applies_on_forward {
+            resolved.endpoint.denied.insert(PolicyClass::Forward);
+        }
     }
 
     let absent: Vec<&str> = refs.iter().filter_map(ProfileRef::absent).collect();
@@ -165,7 +172,8 @@ fn sources_of(endpoint: &AnyResource) -> Vec<IpNet> {
     outermost(&nets.filter_map(|net| parse_net(net)).collect::<Vec<IpNet>>())
 }
 
-fn missing(profile: &ProfileRef, endpoint: &ResourceKey, profiles: &Profiles) -> Option<Refusal> {
+/// The refusal for a profile that an endpoint lists. `None` if the profile is present.
+fn refusal_if_missing(profile: &ProfileRef, endpoint: &ResourceKey, profiles: &Profiles) -> Option<Refusal> {
     let name = profile.absent()?;
     let why = profiles.problem(name).unwrap_or("it does not exist");
     let reason = format!(

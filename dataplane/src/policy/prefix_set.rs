@@ -46,9 +46,12 @@ impl PrefixSet {
 
     /// Removes one contributor of `net`.
     pub(crate) fn remove(&mut self, net: IpNet) {
-        if self.remove_hidden(net) || !self.elements.contains(&Element::Net(net)) {
+        let was_hidden = self.remove_hidden(net);
+        if was_hidden || !self.elements.contains(&Element::Net(net)) {
             return;
         }
+
+        // The widest prefixes that it has hidden take its place.
         self.remove_outermost(net);
         for member in self.outermost_inside(net) {
             self.remove_hidden(member);
@@ -137,8 +140,11 @@ impl NetsChange {
         // Both lists are sorted, so one pass removes what they have in common.
         let (mut old, mut removed) = (old.into_iter().peekable(), Vec::new());
         added.retain(|net| {
-            removed.extend(std::iter::from_fn(|| old.next_if(|earlier| earlier < net)));
-            old.next_if_eq(net).is_none()
+            while let Some(only_old) = old.next_if(|earlier| earlier < net) {
+                removed.push(only_old);
+            }
+            let is_in_both = old.next_if_eq(net).is_some();
+            !is_in_both
         });
         removed.extend(old);
         NetsChange { added, removed }

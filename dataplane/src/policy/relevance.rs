@@ -3,6 +3,8 @@
 //!
 //! The current objects are enough to judge a series of past changes. If a host had other labels or policies in between, then the series
 //! also contains the change that has ended that state, and this change affects the host.
+//!
+//! A *peer* is an endpoint or a network set whose addresses the selector of a rule can match.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,7 +73,8 @@ impl<'a> Relevance<'a> {
     /// The hosts that can be affected if an object is created, replaced or deleted.
     pub fn of_change(&self, before: Option<&AnyResource>, after: Option<&AnyResource>) -> HostNames<'a> {
         // The first and the last workload of the cluster change the rules of every host, and this can be one of them.
-        if before.xor(after).is_some_and(|object| object.kind() == Kind::WorkloadEndpoint) {
+        let created_or_deleted = before.xor(after);
+        if created_or_deleted.is_some_and(|object| object.kind() == Kind::WorkloadEndpoint) {
             return self.all_hosts();
         }
         if let (Some(AnyResource::Node(before)), Some(AnyResource::Node(after))) = (before, after)
@@ -166,7 +169,7 @@ impl<'a> Relevance<'a> {
         }
 
         let [before, after] = [before, after].map(|version| version.filter(|object| is_peer(object)));
-        if before.or(after).is_none() {
+        if before.is_none() && after.is_none() {
             return HostNames::new();
         }
 
@@ -176,6 +179,7 @@ impl<'a> Relevance<'a> {
             (Some(AnyResource::HostEndpoint(old)), Some(AnyResource::HostEndpoint(new))) if old.spec == new.spec
         );
         self.with_peer_selector(|selector| {
+            // A selector that matches only one version gains or loses the peer. If it matches both, only other addresses matter.
             let matching = labels.iter().flatten().filter(|labels| selector.matches(labels)).count();
             matching == 1 || (matching == 2 && !has_same_addresses)
         })

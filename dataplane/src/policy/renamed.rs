@@ -20,7 +20,7 @@ use crate::policy::desired::Structure;
 const GAPS_MAX: usize = 16;
 
 /// The kind of rule that names some interfaces.
-enum User<'a> {
+enum NamingRule<'a> {
     /// The first policy or profile with such a Deny rule.
     Deny(&'a str),
     Failsafe,
@@ -40,11 +40,11 @@ impl Renamed {
         interfaces: &Interfaces,
         earlier: &Bindings,
     ) -> Renamed {
-        let mut denied: BTreeMap<&[String], User<'_>> = BTreeMap::new();
+        let mut denied: BTreeMap<&[String], NamingRule<'_>> = BTreeMap::new();
         for rules in structure.rules().filter(|rules| !rules.is_staged()) {
             for rule in rules.ingress.iter().chain(&rules.egress).filter(|rule| rule.action == Action::Deny) {
                 for patterns in [&rule.source.interfaces, &rule.destination.interfaces] {
-                    denied.entry(patterns).or_insert(User::Deny(&rules.key.name));
+                    denied.entry(patterns).or_insert(NamingRule::Deny(&rules.key.name));
                 }
             }
         }
@@ -58,8 +58,9 @@ impl Renamed {
         }
 
         let mut renamed = Renamed::default();
-        for (patterns, user) in [(&of_failsafes[..], User::Failsafe)].into_iter().chain(denied) {
-            if admits(patterns, Some(ANY)) {
+        for (patterns, naming_rule) in [(&of_failsafes[..], NamingRule::Failsafe)].into_iter().chain(denied) {
+            let matches_every_interface = admits(patterns, Some(ANY));
+            if matches_every_interface {
                 continue;
             }
 
@@ -69,7 +70,7 @@ impl Renamed {
             if let Some(change) = find_change(patterns, interfaces, &mut binding)
                 && renamed.gaps.len() < GAPS_MAX
             {
-                renamed.gaps.push(user.gap(node, &change));
+                renamed.gaps.push(naming_rule.gap(node, &change));
             }
             renamed.bindings.insert(key, binding);
         }
@@ -119,16 +120,16 @@ fn has_address(interface: &Interface) -> bool {
     interface.addresses.iter().any(is_visible_to_others)
 }
 
-impl User<'_> {
+impl NamingRule<'_> {
     fn gap(&self, node: &str, change: &str) -> Gap {
         let (name, consequence) = match self {
-            User::Deny(policy) => {
+            NamingRule::Deny(policy) => {
                 let name = (*policy).to_owned();
                 let title = command_in_name(policy).map_or(name.clone(), |command| format!("\"{command}\""));
                 let rule = Message::from("the rule ").either(&name, title);
                 (name, rule.then(" denies nothing there; remove it, and add it again with that name"))
             }
-            User::Failsafe => (
+            NamingRule::Failsafe => (
                 configuration_key(node).name,
                 Message::from("SSH is no failsafe port there; give that name to ")
                     .mention("protect --ssh-on"),

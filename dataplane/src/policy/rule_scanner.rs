@@ -173,12 +173,13 @@ fn scan_entity(
         return Err(ScanError::Services);
     }
 
-    let mut need = |spec: SetSpec| {
+    let mut add_set = |spec: SetSpec| {
         let id = spec.id();
         sets.insert(id.clone(), spec);
         id
     };
 
+    // `selector` and `notSelector` become one set. With `has_exception`, each keeps its own, so an address in both does not match.
     let positive = positive_selector(entity, namespace)?;
     let negative = parse_selector(not_selector)?;
     let (set, not_set) = match (positive.clone(), negative) {
@@ -194,15 +195,15 @@ fn scan_entity(
         });
         let protocol = protocol.map(|protocol| protocol.number());
         let spec = |port| SetSpec::NamedPorts { selector: port_owners.clone(), port, protocol };
-        names.map(|name| need(spec(name))).collect()
+        names.map(|name| add_set(spec(name))).collect()
     };
     let (named_ports, not_named_ports) = (named(ports), named(not_ports));
 
     Ok(EntityMatch {
         nets: parse_nets(nets)?,
         not_nets: parse_nets(not_nets)?,
-        set: set.map(|selector| need(SetSpec::Addresses(selector))),
-        not_set: not_set.map(|selector| need(SetSpec::Addresses(selector))),
+        set: set.map(|selector| add_set(SetSpec::Addresses(selector))),
+        not_set: not_set.map(|selector| add_set(SetSpec::Addresses(selector))),
         ports: ranges(ports),
         named_ports,
         not_ports: ranges(not_ports),

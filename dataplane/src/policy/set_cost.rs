@@ -4,6 +4,8 @@
 //! gets a copy. The overhead is then 203: two extra copies, and one for each match. `shared_sets` decides what is copied.
 //!
 //! The calculation assumes a node to which all policies apply. [`cost`] evaluates all selectors, and [`Totals`] gives quick upper bounds.
+//!
+//! A *group* has the network sets with the same labels. A *class* has the groups that the same selectors match.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -149,16 +151,17 @@ pub fn cost(objects: &[Arc<SetUse>], may_continue: &dyn Fn() -> bool) -> Cost {
     let positions: BTreeMap<&SetId, usize> = uses.keys().copied().zip(0..).collect();
     let mut classes: BTreeMap<Vec<u64>, BTreeMap<Labels, usize>> = BTreeMap::new();
     let (mut matches, mut copies) = (0, 0);
+    let only_item = 0;
     for ((own, parents), sets) in sizes.into_iter().take_while(|_| may_continue()) {
         let networks: usize = sets.iter().sum();
-        index.set_item(0, own.clone(), parents.to_vec());
+        index.set_item(only_item, own.clone(), parents.to_vec());
         let mut matched = vec![0; uses.len().div_ceil(64)];
-        for position in index.matched_by(&0).filter_map(|id| positions.get(id)) {
+        for position in index.matched_by(&only_item).filter_map(|id| positions.get(id)) {
             matched[position / 64] |= 1 << (position % 64);
             matches += sets.len();
             copies += networks;
         }
-        let labels = index.labels(&0).cloned().unwrap_or_default();
+        let labels = index.labels(&only_item).cloned().unwrap_or_default();
         *classes.entry(matched).or_default().entry(labels).or_default() += networks;
     }
 

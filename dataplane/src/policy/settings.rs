@@ -198,6 +198,7 @@ impl InterfaceExclude {
         for word in items(list) {
             let pattern = word.strip_prefix('/').and_then(|rest| rest.strip_suffix('/'));
             match pattern {
+                // An invalid expression is an `Err`, which adds nothing.
                 Some(pattern) => exclude.patterns.extend(Regex::new(pattern)),
                 None => exclude.names.push(word),
             }
