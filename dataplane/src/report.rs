@@ -1,6 +1,8 @@
 //! The report of this node: what is enforced, at which revision, and what was refused or undone.
 //!
 //! It is the status of a NodeReport. It is published only when it changes.
+//!
+//! A *gap* is one problem in the report, with a message for the operator.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -1,5 +1,8 @@
 //! Runs what the rules by DNS name need: the learner with its chains, and the follower with the members of its sets.
 //!
+//! The *learner* reads the DNS responses that the host receives, for outgoing rules. The *follower* looks names up itself, for incoming
+//! rules. A *list* is the names and patterns of one outgoing rule, such as `example.com, *.example.org`.
+//!
 //! Both are added to the wanted table on its way to the kernel. A failure here never keeps the policy from being enforced: its rules by
 //! name then admit no new address, and the report says why.
 //!
@@ -194,6 +197,8 @@ impl Dns {
     pub(super) async fn before_change<N: Nft>(&mut self, wanted: &Ruleset, enforcer: &mut Enforcer<N>) {
         let (Some(Ok(learner)), Some(earlier)) = (&self.learner, &self.learned_for) else { return };
         let lists: BTreeSet<Arc<Domains>> = earlier.iter().chain(self.needs.lists()).cloned().collect();
+
+        // Collect the sets of the old and the new lists, and note those that the kernel lacks.
         let (mut updates, mut new_sets) = (Learning::default(), BTreeMap::new());
         for (domains, family) in lists.iter().flat_map(|domains| Family::ALL.map(|family| (domains, family)))
         {
@@ -259,7 +264,8 @@ impl Dns {
             if needs_restart {
                 self.learner = None;
             }
-            self.is_changed |= self.refusal.take().is_some() || needs_restart;
+            let was_refused = self.refusal.take().is_some();
+            self.is_changed |= was_refused || needs_restart;
         }
         self.read_resolvers();
     }
@@ -337,7 +343,8 @@ impl Dns {
     }
 
     fn run_learner(&mut self) {
-        if self.needs.servers.is_empty() && !(self.needs.explains && self.can_copy) {
+        let is_needed = !self.needs.servers.is_empty() || (self.needs.explains && self.can_copy);
+        if !is_needed {
             if self.learner.take().is_some() {
                 self.names.forget_lists();
             }

@@ -3,6 +3,8 @@
 //! It caches the table, so a change needs no listing. The table is listed at the start, for audits, and when the kernel
 //! refuses a transaction because the cache is wrong. Rules that are as wanted are never written again.
 //! A rule for which the kernel has no module gets a stand-in, so that it does not hold back the others.
+//!
+//! A *stand-in* replaces a statement, such as `drop` for `reject`. An *audit* lists the table to find *drift*: changes by other processes.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -105,7 +107,9 @@ impl<N: Nft> Enforcer<N> {
 
         let missing = self.nft.missing_among(self.missing.clone()).await;
         self.probed_at = Instant::now();
-        std::mem::replace(&mut self.missing, missing) != self.missing
+        let is_changed = missing != self.missing;
+        self.missing = missing;
+        is_changed
     }
 
     /// Whether the kernel has refused `wanted`, and lacks a feature that has no stand-in yet.
@@ -251,8 +255,9 @@ impl<N: Nft> Enforcer<N> {
         self.known_table().map(Actual::digests).unwrap_or_default()
     }
 
-    /// The first change writes the chains again that differ from these, whatever their comments say. That proves no change by another
-    /// process: after a boot, another nft or kernel can encode the same rule differently.
+    /// Sets the hashes of the chains that the last process left. The first change rewrites each chain with another hash, whatever its
+    /// comments say. Such a difference need not come from another process: after a boot, another nft or kernel can encode a rule
+    /// differently.
     pub(super) fn expect_digests(&mut self, saved: BTreeMap<String, u64>) {
         self.saved_digests = saved;
     }
@@ -303,7 +308,7 @@ impl<N: Nft> Enforcer<N> {
         Some(is_intact)
     }
 
-    /// Lists the table. A dormant table filters nothing, so it is activated first.
+    /// Returns the generation, whether the table was dormant, and its listing. A dormant table filters nothing, so it is activated first.
     async fn list(&mut self) -> Result<(Option<u32>, bool, Actual), NftError> {
         let is_dormant = self.nft.dormant().await?;
         if is_dormant {

@@ -30,7 +30,8 @@ impl ListedGuard {
 
         let last = rules.last()?;
         let drops = last.ends_with(" drop") || last.ends_with(&format!(" goto {DENIED}"));
-        if !is_hooked || !last.starts_with("counter ") || !drops {
+        let drops_all_others = last.starts_with("counter ") && drops;
+        if !is_hooked || !drops_all_others {
             return None;
         }
 

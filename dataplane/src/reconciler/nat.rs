@@ -2,6 +2,9 @@
 //!
 //! An interface with the flag forwards everything, so the order matters. The table gets its [`Guard`] before a flag is switched on, and
 //! loses it only after the last flag is off again. While TCP connections of an ended rule are open, no flag is switched off.
+//!
+//! That time is called *draining*. The guard drops the forwarded IPv4 packets that no NAT rule needs. Our *tag* on an interface says that
+//! the node has switched its flag on, and not the administrator.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -147,10 +150,10 @@ impl NatHost {
     }
 
     fn check_draining(&mut self) {
-        let Some(draining) = self.draining.as_mut().filter(|draining| draining.check_at <= Instant::now())
-        else {
+        let Some(draining) = &mut self.draining else { return };
+        if Instant::now() < draining.check_at {
             return;
-        };
+        }
         draining.check_at = Instant::now() + DRAIN_INTERVAL;
 
         let change = NatChange { earlier: &draining.ended, now: &self.rendered, bound: &self.bound };
@@ -166,6 +169,8 @@ impl NatHost {
         }
     }
 
+    /// Updates `has_no_tag`, and returns the guard for the table. `None` if forwarding is on globally, or if no NAT needs it and no
+    /// interface has our tag.
     fn guard(&mut self, all: &[&Nat]) -> Option<Guard> {
         let is_needed = all.iter().any(|nat| nat.needs_forwarding(Family::V4));
         if self.has_no_tag && !is_needed {

@@ -117,7 +117,9 @@ impl<N: Nft> Performer<N> {
     }
 
     pub(super) fn on_interfaces(&mut self, interfaces: &Interfaces) {
-        self.nat_host.iter_mut().for_each(|host| host.on_interfaces(interfaces));
+        if let Some(host) = &mut self.nat_host {
+            host.on_interfaces(interfaces);
+        }
     }
 
     pub(super) fn read_live_trace(&mut self) -> Option<Event> {
@@ -139,7 +141,9 @@ impl<N: Nft> Performer<N> {
             full_limits::check(stored.ruleset(), &mut self.enforcer, &mut self.reporter);
         }
         self.reporter.check_saves();
-        self.nat_host.iter_mut().for_each(NatHost::forget_listeners);
+        if let Some(host) = &mut self.nat_host {
+            host.forget_listeners();
+        }
 
         self.dns.check();
         if !self.dns.is_changed() {
@@ -157,7 +161,9 @@ impl<N: Nft> Performer<N> {
     }
 
     pub(super) fn look_for_earlier_nat(&mut self) {
-        self.nat_host.iter_mut().for_each(|host| host.look_for_earlier_rules(&self.enforcer));
+        if let Some(host) = &mut self.nat_host {
+            host.look_for_earlier_rules(&self.enforcer);
+        }
     }
 
     pub(super) async fn forward_for_last_ruleset(&mut self) {
@@ -182,8 +188,11 @@ impl<N: Nft> Performer<N> {
     }
 
     async fn list_last_ruleset(&mut self) -> StartResult {
-        self.nat_host.iter_mut().for_each(|host| host.kept().forget_table());
+        if let Some(host) = &mut self.nat_host {
+            host.kept().forget_table();
+        }
 
+        // `Some` if the listing of the earlier loop is still valid. The value says whether that loop has found the table intact.
         let adopted = self.earlier_listing.take().and_then(|listing| self.enforcer.adopt_listing(listing));
         let audited = if adopted.is_some() { Ok(Vec::new()) } else { self.enforcer.audit().await };
         let is_missing = self.enforcer.is_table_missing();

@@ -120,9 +120,9 @@ pub(super) fn read(directory: &Path) -> Result<Vec<SavedScript>, ScriptFileError
         }
     }
     scripts.sort_by_key(|script| !script.valid);
-    match problem.filter(|_| scripts.is_empty()) {
-        Some(problem) => Err(problem),
-        None => Ok(scripts),
+    match problem {
+        Some(problem) if scripts.is_empty() => Err(problem),
+        _ => Ok(scripts),
     }
 }
 

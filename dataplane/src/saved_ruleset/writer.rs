@@ -120,11 +120,11 @@ impl RulesetWriter {
     /// Starts to save `enforced`, the ruleset in the kernel.
     pub(crate) fn save(&self, enforced: &Ruleset, notes: Notes) {
         let mut saved = enforced.clone();
-        saved
-            .chains
-            .iter_mut()
-            .filter(|(name, _)| samples::logs(name))
-            .for_each(|(_, chain)| chain.rules_mut().clear());
+        for (name, chain) in &mut saved.chains {
+            if samples::logs(name) {
+                chain.rules_mut().clear();
+            }
+        }
         self.ruleset.send_replace((self.change.borrow().number, saved, notes));
     }
 
@@ -225,10 +225,13 @@ async fn write_rulesets(
         folders.set_error(&directory, result.as_ref().err());
 
         // The boot needs no notes, so their failure is only logged.
-        let result = result.and_then(|(saved, notes_written)| {
-            on_disk = Some(saved);
-            notes_written
-        });
+        let result = match result {
+            Ok((saved, notes_written)) => {
+                on_disk = Some(saved);
+                notes_written
+            }
+            Err(error) => Err(error),
+        };
         retry = match (result, retry) {
             (Ok(()), _) => {
                 mark_saved(&change, number);
@@ -249,8 +252,10 @@ async fn write_rulesets(
 /// Notes that the change with this number is on disk. It does nothing if there is a newer change, which the saved ruleset lacks.
 fn mark_saved(change: &watch::Sender<Change>, number: u64) {
     change.send_if_modified(|change| {
-        let saved = change.number == number && !change.record.saved;
-        change.record.saved |= saved;
-        saved
+        let is_newly_saved = change.number == number && !change.record.saved;
+        if is_newly_saved {
+            change.record.saved = true;
+        }
+        is_newly_saved
     });
 }

@@ -2,6 +2,9 @@
 //!
 //! The second has the objects of the store, but those of the trial instead of the stored ones. An input changes nothing in the
 //! table before the next flush.
+//!
+//! A *batch* is all inputs that have arrived when the control loop wakes up. The table is *stale* if it was edited after the last change
+//! of the kernel. A *binding* remembers the interfaces that an endpoint has protected.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -75,7 +78,9 @@ impl Calculation {
 
     pub(super) fn on_updates(&mut self, updates: impl IntoIterator<Item = Update>) {
         for update in updates {
-            if let Some(trial) = self.trial.as_mut().filter(|trial| !trial.overrides(&update)) {
+            if let Some(trial) = &mut self.trial
+                && !trial.overrides(&update)
+            {
                 trial.calculator.on_update(update.clone());
             }
             self.stored.on_update(update);
@@ -161,7 +166,9 @@ impl Calculation {
         }
 
         // The rules of the trial also depend on the stored policy in the table.
-        if let Some(desired) = trial.calculator.last().filter(|_| table.is_stale()) {
+        if let Some(desired) = trial.calculator.last()
+            && table.is_stale()
+        {
             table.edit().set_trial(desired);
         }
     }

@@ -1,6 +1,8 @@
 //! Decides when the table is audited, and collects the changes by other processes until they are undone and reported.
 //!
 //! If the table is changed again and again, each repair waits longer, so that many changes cost one listing.
+//!
+//! *Drift* is what other processes have done to the table, such as `nft flush ruleset`. An *audit* lists the table to find it.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,4 +1,6 @@
 //! Describes the rules that have stand-ins (`nft::stand_ins`), because the kernel lacks a module.
+//!
+//! A *stand-in* replaces a statement that the kernel refuses: for example, `drop` for `reject`.
 
 use std::collections::BTreeSet;
 
@@ -51,7 +53,9 @@ fn affected(calculator: &Calculator, ruleset: &Ruleset, missing: &[Feature]) -> 
             let key = ResourceKey::global(Kind::NatPolicy, &nat.name);
             let has_target = nat.forward().is_some_and(|forward| forward.address.is_some());
 
-            if labels.contains(Rule::new(nat.name.clone(), Vec::new()).label()) {
+            // The kernel rules of a NAT have its name as their label.
+            let has_stand_in = labels.contains(Rule::new(nat.name.clone(), Vec::new()).label());
+            if has_stand_in {
                 add(&key, DROPS);
             } else if feature == features::MASQUERADE && has_target {
                 add(&key, DROPS_NEIGHBOURS);

@@ -293,11 +293,13 @@ impl Controller {
 
     /// Completes the table with the facts about the host, and decides whether the kernel must change.
     fn on_host(&mut self, nat: NatOptions, ipvs: Option<Ipvs>, now: Now) {
-        let ipvs = ipvs.filter(|ipvs| *ipvs != self.table.options().ipvs);
-        if nat != self.table.options().nat || ipvs.is_some() {
+        let changed_ipvs = ipvs.filter(|ipvs| *ipvs != self.table.options().ipvs);
+        if nat != self.table.options().nat || changed_ipvs.is_some() {
             self.table.edit().render_with(|options| {
                 options.nat = nat;
-                ipvs.into_iter().for_each(|ipvs| options.ipvs = ipvs);
+                if let Some(ipvs) = changed_ipvs {
+                    options.ipvs = ipvs;
+                }
             });
             self.record_revision(SAVE_DELAY);
         }
@@ -423,7 +425,8 @@ impl Controller {
 
     /// The chains that observe other tables would slow packets down until the next start.
     fn remove_observer(&mut self) {
-        if self.table.edit().end_watch() && matches!(self.state, State::Enforced) {
+        let was_watching = self.table.edit().end_watch();
+        if was_watching && matches!(self.state, State::Enforced) {
             self.begin_change();
         }
     }

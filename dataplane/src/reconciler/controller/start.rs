@@ -139,6 +139,7 @@ impl Step<'_> {
             (_, Err(error)) => return self.fail(&error, Start::Uncompared),
         };
 
+        // The notes count only until the table has been compared.
         if !matches!(state, Start::Rereading) {
             saved.match_kernel &= !has_stand_ins(&saved, table.as_ref());
             self.adopt_notes(&saved);
@@ -250,7 +251,8 @@ impl Loading {
 /// Whether the boot has loaded the newest script with its stand-ins, which is no change by another process.
 fn has_stand_ins(saved: &SavedScripts, table: Option<&Actual>) -> bool {
     let text = saved.scripts.first().and_then(|newest| script::with_stand_ins(&newest.text));
-    text.zip(table).is_some_and(|(text, table)| summary_of_script(&text) == summary_of_table(table))
+    let (Some(text), Some(table)) = (text, table) else { return false };
+    summary_of_script(&text) == summary_of_table(table)
 }
 
 fn summary_of_script(text: &str) -> TableSummary {

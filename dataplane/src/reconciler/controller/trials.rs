@@ -37,7 +37,7 @@ pub(crate) struct Trials {
     running: Option<RunningTrial>,
     report: Option<TrialReport>,
     /// Whether the kernel may still enforce a trial that this process has started.
-    is_filled: bool,
+    may_switch_be_filled: bool,
 }
 
 struct RunningTrial {
@@ -134,7 +134,8 @@ impl Trials {
     /// Ends the trial because the kernel or this node cannot enforce it.
     pub(super) fn refuse(&mut self, reason: &str) {
         warn!("the trial cannot be enforced: {reason}");
-        if !self.finish_confirmed() {
+        let was_confirmed = self.finish_confirmed();
+        if !was_confirmed {
             self.end(TrialState::Refused, reason);
         }
     }
@@ -150,8 +151,10 @@ impl Trials {
     pub(super) fn on_time_over(&mut self, now: Now) {
         let Some(running) = &self.running else { return };
 
-        // After a suspend, the kernel would wait longer.
-        self.is_filled &= !now.has_kernel_reached(running.ends);
+        // The kernel empties the switch at the deadline. After a suspend, it reaches that deadline later than this process.
+        if now.has_kernel_reached(running.ends) {
+            self.may_switch_be_filled = false;
+        }
         match running.phase {
             Phase::Starting => self.refuse("this host could not enforce its stored policy in time"),
             Phase::InForce => self.end(TrialState::Returned, ""),
@@ -243,7 +246,7 @@ impl Trials {
             Some(running) if running.phase == Phase::Confirmed => {
                 (now.until(running.ends) < CONFIRMED_TIMEOUT).then_some(CONFIRMED_TIMEOUT)
             }
-            _ => self.is_filled.then_some(Duration::ZERO),
+            _ => self.may_switch_be_filled.then_some(Duration::ZERO),
         }
     }
 
@@ -251,7 +254,7 @@ impl Trials {
     pub(super) fn on_adjusted(&mut self, timeout: Duration, now: Now) {
         match &mut self.running {
             Some(running) if !timeout.is_zero() => running.ends = now.after(timeout),
-            _ => self.is_filled = false,
+            _ => self.may_switch_be_filled = false,
         }
     }
 
@@ -259,7 +262,7 @@ impl Trials {
     /// has deleted the table.
     pub(super) fn timeout_after_change(&mut self, is_switch_filled: bool, now: Now) -> Option<Duration> {
         let Some(running) = &self.running else {
-            self.is_filled = false;
+            self.may_switch_be_filled = false;
             return None;
         };
         let timeout = match running.phase {
@@ -272,7 +275,7 @@ impl Trials {
         }
 
         // Even after an error, the switch may be filled.
-        self.is_filled = true;
+        self.may_switch_be_filled = true;
         Some(timeout)
     }
 
@@ -307,7 +310,8 @@ impl Trials {
 
     /// The report about the last trial; `None` while the kernel may still enforce a trial that has ended.
     pub(super) fn report(&self) -> Option<&TrialReport> {
-        self.report.as_ref().filter(|_| self.running.is_some() || !self.is_filled)
+        let may_enforce_ended_trial = self.running.is_none() && self.may_switch_be_filled;
+        if may_enforce_ended_trial { None } else { self.report.as_ref() }
     }
 
     fn is_in(&self, phase: Phase) -> bool {
