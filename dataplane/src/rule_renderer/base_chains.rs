@@ -49,13 +49,17 @@ pub(crate) fn render(table: &mut TableBuilder<'_>) {
         rules.extend(accept_established(table, stage));
         rules.extend(defer_translated(table, stage));
 
-        let has_map = has_map(table, stage);
-        rules.extend(has_map.then(|| dispatch(if stage == Stage::Published { stage } else { chains_of })));
+        // `published` shares the chains of `input`, but has a map of its own.
+        let map_of = if stage == Stage::Published { stage } else { chains_of };
+        let uses_map = has_map(table, stage);
+        if uses_map {
+            rules.push(dispatch(map_of));
+        }
         rules.extend(unknown_workloads(table, stage));
         rules.extend(any_interface(table, stage, chains_of));
         add_base_chain(table, stage, rules);
 
-        if has_map && (chains_of == stage || stage == Stage::Published) {
+        if uses_map && map_of == stage {
             table.ruleset.maps.insert(names::dispatch(stage), endpoints(table, stage));
         }
         if chains_of == stage {
@@ -137,25 +141,26 @@ pub(super) fn accept_ipv6(table: &TableBuilder<'_>) -> Vec<Rule> {
 fn before_dispatch(table: &TableBuilder<'_>, stage: Stage) -> Vec<Rule> {
     let bit = table.structure.settings.marks.accepted;
     let clear = Expr::clear_mark(bit);
-    let is_first = |others: &[Stage]| !others.iter().any(|other| is_needed(table, *other));
+    let has_any_stage = |earlier: &[Stage]| earlier.iter().any(|other| is_needed(table, *other));
     match stage {
         Stage::UntrackedIngress | Stage::UntrackedEgress => vec![Rule::new("clear the mark", vec![clear])],
-        Stage::PreDnat if is_first(&[Stage::UntrackedIngress]) => {
+        Stage::PreDnat if !has_any_stage(&[Stage::UntrackedIngress]) => {
             vec![Rule::new("clear the mark", vec![clear])]
         }
         Stage::PreDnat => {
             vec![Rule::new("accepted by an earlier stage", vec![Expr::MarkSet(bit), Expr::accept()])]
         }
-        Stage::Published if !is_first(&[Stage::UntrackedIngress, Stage::PreDnat]) => {
+        Stage::Published if has_any_stage(&[Stage::UntrackedIngress, Stage::PreDnat]) => {
             let rule = Rule::new(Purpose::OtherStage, vec![Expr::MarkSet(bit), Expr::accept()]);
             let any =
                 table.structure.any_interface.as_ref().and_then(|any| table.structure.endpoints.get(any));
-            any.filter(|any| !any.denied.contains(&PolicyClass::Normal)).map(|_| rule).into_iter().collect()
+            let is_enforced = any.is_some_and(|any| !any.denied.contains(&PolicyClass::Normal));
+            if is_enforced { vec![rule] } else { Vec::new() }
         }
-        Stage::Input | Stage::ForwardIngress if !is_first(&[Stage::UntrackedIngress, Stage::PreDnat]) => {
+        Stage::Input | Stage::ForwardIngress if has_any_stage(&[Stage::UntrackedIngress, Stage::PreDnat]) => {
             accepted_earlier(table, stage)
         }
-        Stage::Output if !is_first(&[Stage::UntrackedEgress]) => accepted_earlier(table, stage),
+        Stage::Output if has_any_stage(&[Stage::UntrackedEgress]) => accepted_earlier(table, stage),
         Stage::OutputTranslated => accept_forwarded(table).into(),
         _ => Vec::new(),
     }

@@ -56,7 +56,8 @@ pub(super) enum PieceId {
     Section { owner: String, first: Arc<ResourceKey>, list_use: ListUse },
 }
 
-/// The rules for some policies, and everything that they have added to the table.
+/// The rules for some policies, and everything that they have added to the table. `used` has the chains of policies to which they jump,
+/// and `spent` is their share of the table's limits for parts of long lists.
 struct Piece {
     policies: Vec<Arc<Rules>>,
     rules: Vec<Rule>,
@@ -77,10 +78,11 @@ impl Cache {
         };
 
         // Any piece can depend on the settings and on these options.
-        if (&last.settings, last_options.samples, last_options.parts, &last_options.timers)
-            != (&structure.settings, options.samples, options.parts, &options.timers)
-            || last_options.ipvs.services.is_empty() != options.ipvs.services.is_empty()
-        {
+        let are_settings_changed =
+            (&last.settings, last_options.samples, last_options.parts, &last_options.timers)
+                != (&structure.settings, options.samples, options.parts, &options.timers)
+                || last_options.ipvs.services.is_empty() != options.ipvs.services.is_empty();
+        if are_settings_changed {
             self.endpoints.clear();
             return;
         }
@@ -118,7 +120,8 @@ impl Cache {
     /// Forgets what the table has not used.
     pub(super) fn end(&mut self, chains: &BTreeMap<String, Chain>) {
         self.earlier.clear();
-        if self.endpoints.len() > take(&mut self.used_endpoints) {
+        let used_endpoints = take(&mut self.used_endpoints);
+        if self.endpoints.len() > used_endpoints {
             self.endpoints.retain(|name, _| chains.contains_key(name));
         }
     }

@@ -103,13 +103,18 @@ fn skip_whole_addresses(table: &mut TableBuilder<'_>) -> Vec<Rule> {
 
 /// The rules with a limit in all policies and profiles of an endpoint.
 fn limited_rules(table: &mut TableBuilder<'_>, endpoint: &Endpoint) -> Vec<Rule> {
+    let is_closed = endpoint.denied.contains(&PolicyClass::Normal);
+    if is_closed {
+        return Vec::new();
+    }
+
     let direction = PolicyType::Ingress;
     let lists = endpoint.tiers.get(&PolicyClass::Normal).into_iter().flatten().map(|tier| &tier.ingress);
     let policies = lists.filter(|list| list.has_limit()).flat_map(|list| list.iter());
     let profiles = endpoint.profiles.iter().filter_map(ProfileRef::rules);
 
     let mut limited = Vec::new();
-    for rules in policies.chain(profiles).filter(|_| !endpoint.denied.contains(&PolicyClass::Normal)) {
+    for rules in policies.chain(profiles) {
         let key = &rules.key;
         for (index, rule) in rules.ingress.iter().enumerate() {
             let label = RuleLabel::Policy { direction, index, policy: (**key).clone() };
@@ -139,9 +144,9 @@ pub(super) fn never_blocked(table: &mut TableBuilder<'_>) -> Vec<Rule> {
     rules.extend(members(table, Side::Source));
 
     // Before routing, a packet to a port of the cluster can be for another host behind this one. That packet must stay blocked.
-    for rule in
-        rules.iter_mut().filter(|rule| rule.label().parse() == Ok(RuleLabel::Plain(Purpose::ClusterPorts)))
-    {
+    let is_for_cluster_ports =
+        |rule: &Rule| rule.label().parse() == Ok(RuleLabel::Plain(Purpose::ClusterPorts));
+    for rule in rules.iter_mut().filter(|rule| is_for_cluster_ports(rule)) {
         // The lookup of the route is expensive, so it comes after that of the port.
         let verdict = rule.exprs.len() - 1;
         rule.exprs_mut().insert(verdict, Expr::OwnDestination);

@@ -32,6 +32,10 @@ const MEMBERS_MAX: usize = 400_000;
 /// The end of the name of a chain that has the lookups of a part.
 const KEYS: &str = "-keys";
 
+/// An inner part has items, and an outer part has inner ones.
+const INNER_LEVEL: usize = 1;
+const OUTER_LEVEL: usize = 2;
+
 /// When and how lists are divided.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartSizes {
@@ -87,6 +91,7 @@ impl PartSizes {
         len: impl Fn(&T) -> usize,
         hash: impl Fn(&T) -> u32,
     ) -> impl Iterator<Item = &[T]> {
+        // The number of items in the current section. `chunk_by` calls the closure once for each pair of neighbours, in order.
         let mut length = 0;
         entries.chunk_by(move |last, next| {
             length += len(last);
@@ -119,7 +124,8 @@ impl Spent {
 
     /// Without the parts among these chains, which another section has added already.
     pub(super) fn without<'a>(self, chains: impl Iterator<Item = &'a str>) -> Spent {
-        let parts = chains.filter(|chain| owner(chain) != *chain && !chain.ends_with(KEYS)).count();
+        let is_part = |chain: &str| owner(chain) != chain && !chain.ends_with(KEYS);
+        let parts = chains.filter(|chain| is_part(chain)).count();
         Spent { parts: self.parts.saturating_sub(parts), ..self }
     }
 }
@@ -192,12 +198,12 @@ impl PartNames<'_> {
     }
 
     fn chain(self, level: usize, nodes: &[Node<'_>]) -> String {
-        match self.shared.filter(|_| level == 1) {
-            None => names::part(self.owner, level, &nodes[0].name),
-            Some((owner, list_use)) => {
+        match self.shared {
+            Some((owner, list_use)) if level == INNER_LEVEL => {
                 let content = Vec::from_iter(nodes.iter().map(|node| (&node.name, node.keys.kinds())));
                 names::part(owner, level, &format!("{list_use:?} {content:?}"))
             }
+            _ => names::part(self.owner, level, &nodes[0].name),
         }
     }
 }
@@ -283,14 +289,14 @@ fn nest(table: &mut TableBuilder<'_>, names: PartNames<'_>, nodes: Vec<Node<'_>>
     let mut part = Vec::new();
     for node in nodes {
         if part.len() >= sizes.part_min && name_hash(&node.name).is_multiple_of(sizes.part_more) {
-            parts.push(add_part(table, names, 1, std::mem::take(&mut part)));
+            parts.push(add_part(table, names, INNER_LEVEL, std::mem::take(&mut part)));
         }
         part.push(node);
     }
-    parts.push(add_part(table, names, 1, part));
+    parts.push(add_part(table, names, INNER_LEVEL, part));
 
     if parts.len() >= sizes.run_min {
-        return add_part(table, names, 2, parts).rules;
+        return add_part(table, names, OUTER_LEVEL, parts).rules;
     }
     parts.into_iter().flat_map(|part| part.rules).collect()
 }

@@ -2,6 +2,8 @@
 //!
 //! A *key* is one condition that every packet of a rule meets. A rule for TCP port 443 from 10.0.0.0/8 has two possible keys: the port
 //! and the source. If most rules of its section are for port 443, the source excludes more packets, so it becomes the key.
+//!
+//! A *section* is a stretch of a long list, with about 400 policies or rules. A *part* is a chain with about 40 of them.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -51,8 +53,9 @@ impl<'a> Key<'a> {
 
         let addresses =
             [(Side::Source, &rule.source), (Side::Destination, &rule.destination)].map(|(side, entity)| {
+                let is_original_destination = side == Side::Destination && rule.is_before_nat;
                 let is_key = (1..=MEMBERS_MAX).contains(&entity.nets.len())
-                    && !(side == Side::Destination && rule.is_before_nat)
+                    && !is_original_destination
                     && entity.nets.iter().all(|net| net.prefix_len() > 0);
                 [
                     is_key.then_some(Key::Nets(side, &entity.nets)),
@@ -89,10 +92,9 @@ pub(super) struct Frequencies<'a>(HashMap<Key<'a>, usize>);
 impl<'a> Frequencies<'a> {
     pub(super) fn new(rules: impl Iterator<Item = &'a PolicyRule>) -> Frequencies<'a> {
         let mut counts = HashMap::new();
-        rules
-            .flat_map(Key::all_of)
-            .flat_map(Key::members)
-            .for_each(|member| *counts.entry(member).or_default() += 1);
+        for member in rules.flat_map(Key::all_of).flat_map(Key::members) {
+            *counts.entry(member).or_default() += 1;
+        }
         Frequencies(counts)
     }
 

@@ -7,6 +7,10 @@
 //!  nat-postrouting            ──► masquerades, also the clients of a forward whose target would reply past this host
 //! ```
 //!
+//! A *forward* sends ports to a *target*, such as 8080 to 10.0.0.5:80. A *redirect* is a forward to another port of this host. A *whole
+//! address* is forwarded with all its ports. The *guard* limits the IPv4 forwarding that the node has switched on to the connections of
+//! NAT.
+//!
 //! Each connection of a rule gets the conntrack label [`OF_NAT`]. So the node recognises it after the rule has ended, also after
 //! a restart.
 //!
@@ -120,7 +124,7 @@ pub(super) fn render(table: &mut TableBuilder<'_>) {
 fn translate_destinations(table: &mut TableBuilder<'_>, forwards: &[Forward<'_>]) {
     let whole = whole_addresses(table);
     let to_whole = (!whole.is_empty()).then(|| Expr::goto(WHOLE_ADDRESSES));
-    if to_whole.is_some() {
+    if !whole.is_empty() {
         let rules = whole.iter().flat_map(|(nat, forward)| translations(table, nat, forward)).collect();
         add_chain(table, WHOLE_ADDRESSES, None, rules);
     }
@@ -195,7 +199,9 @@ fn reserved_ports(table: &mut TableBuilder<'_>, verdict: &Expr) -> Vec<Rule> {
 fn by_port(table: &mut TableBuilder<'_>, forwards: &[Forward<'_>], ports: RangeInclusive<u16>) -> Vec<Rule> {
     let has_all =
         |forward: &PortForward| forward.ports.contains(ports.start()) && forward.ports.contains(ports.end());
-    if forwards.iter().filter(|(_, forward)| !has_all(forward)).count() <= FORWARDS_PER_CHAIN {
+    // A forward with all these ports would be in every branch, so it is no reason to divide them.
+    let partial_forwards = forwards.iter().filter(|(_, forward)| !has_all(forward)).count();
+    if partial_forwards <= FORWARDS_PER_CHAIN {
         return forwards.iter().flat_map(|(nat, forward)| translations(table, nat, forward)).collect();
     }
 

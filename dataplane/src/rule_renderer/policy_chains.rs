@@ -55,7 +55,7 @@ impl RuleChain {
 }
 
 /// The kernel rules for one rule of a policy or profile.
-fn rule(table: &mut TableBuilder<'_>, chain: &RuleChain, index: usize) -> Vec<Rule> {
+fn render_rule(table: &mut TableBuilder<'_>, chain: &RuleChain, index: usize) -> Vec<Rule> {
     let (rules, rule) = (&chain.rules, &chain.rules.rules(chain.direction)[index]);
     let mut actions = actions(table, chain, rule);
     if let Some(to_limit) = limit(table, &rules.key, chain.direction, index, rule, &actions) {
@@ -68,7 +68,7 @@ fn rule(table: &mut TableBuilder<'_>, chain: &RuleChain, index: usize) -> Vec<Ru
 
 /// The kernel rules for all rules of a policy or profile, in one sequence.
 pub(super) fn plain(table: &mut TableBuilder<'_>, chain: &RuleChain) -> Vec<Rule> {
-    (0..chain.rules.rules(chain.direction).len()).flat_map(|index| rule(table, chain, index)).collect()
+    (0..chain.rules.rules(chain.direction).len()).flat_map(|index| render_rule(table, chain, index)).collect()
 }
 
 /// The same, but many rules are divided into parts (`index`).
@@ -93,7 +93,7 @@ pub(super) fn divided(table: &mut TableBuilder<'_>, chain: &RuleChain) -> Vec<Ru
     for section in sizes.sections(&indexes, |_| 1, |index| name_hash(&name(*index))) {
         let items = section.iter().map(item).collect();
         rules.extend(divide(table, PartNames::of(&owner), items, |table, at, _| {
-            rule(table, chain, section[at])
+            render_rule(table, chain, section[at])
         }));
     }
     rules

@@ -3,6 +3,8 @@
 //! Usually each policy has a chain, and the list has a jump to it. A long list is divided (`index`), and shared by all endpoints
 //! that have it. On a host with very many policies, a short policy is *inlined*: a part has its rules in place of the jump. That makes
 //! changes faster, because for each of them nft reads all chains of the table, and the kernel checks all jumps.
+//!
+//! A long list is cut into *sections* of about 400 policies, and these into *parts*: chains that a packet skips if it cannot match them.
 
 use std::sync::Arc;
 
@@ -119,7 +121,8 @@ impl List<'_> {
 
 /// Adds the condition that no Pass rule has ended the tier.
 fn unless_passed(table: &TableBuilder<'_>, mut rule: Rule) -> Rule {
-    rule.exprs_mut().splice(..0, table.unless_passed(true));
+    let may_have_passed = true;
+    rule.exprs_mut().splice(..0, table.unless_passed(may_have_passed));
     rule
 }
 

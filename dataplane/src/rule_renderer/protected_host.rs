@@ -6,6 +6,8 @@
 //!
 //! A kernel without such labels gets a bit of the packet mark in their place: that of `output-translated`, which no arriving packet
 //! needs. The label is preferred, because a bit of the mark can disturb mangle rules and policy routing.
+//!
+//! A *guest* is a container or a virtual machine behind a bridge of the host.
 
 use std::collections::BTreeSet;
 
@@ -49,8 +51,8 @@ pub(super) fn before_dispatch(table: &TableBuilder<'_>, stage: Stage) -> Vec<Rul
 /// those that another stage evaluates.
 pub(super) fn before_endpoint(table: &mut TableBuilder<'_>, stage: Stage) -> Vec<Rule> {
     let Some(Protected { scope, bridges, .. }) = &table.structure.protected else { return Vec::new() };
-    let at = if stage.info().interface == InterfaceSide::Arriving { from } else { to };
-    let mut rules = vec![Rule::new("loopback", vec![at(LOOPBACK), Expr::accept()])];
+    let at_interface = if stage.info().interface == InterfaceSide::Arriving { from } else { to };
+    let mut rules = vec![Rule::new("loopback", vec![at_interface(LOOPBACK), Expr::accept()])];
 
     let service = || Expr::ProtocolPortSet { side: Side::Destination, set: SERVICES.to_owned() };
     if stage == Stage::Published && scope.filters_guests {
@@ -58,12 +60,14 @@ pub(super) fn before_endpoint(table: &mut TableBuilder<'_>, stage: Stage) -> Vec
             let [is_own, set_evaluated] = to_own_address(table);
             rules.push(Rule::new(
                 FOR_GUESTS,
-                vec![at(name), service(), is_own, set_evaluated, Expr::accept()],
+                vec![at_interface(name), service(), is_own, set_evaluated, Expr::accept()],
             ));
         }
     } else if stage == Stage::Published {
         rules.extend(
-            bridges.keys().map(|name| Rule::new(Purpose::OtherStage, vec![at(name), Expr::accept()])),
+            bridges
+                .keys()
+                .map(|name| Rule::new(Purpose::OtherStage, vec![at_interface(name), Expr::accept()])),
         );
     } else if stage == Stage::Input {
         let accept_evaluated = match mark_bit(table) {
@@ -76,7 +80,9 @@ pub(super) fn before_endpoint(table: &mut TableBuilder<'_>, stage: Stage) -> Vec
         let ports = BRIDGE_SERVICES.map(|(protocol, port)| Element::ProtocolPort { protocol, port });
         table.add_set(SERVICES, Set::new(SetKind::ProtocolPorts, ports.into_iter().collect()));
         rules.extend(
-            bridges.keys().map(|name| Rule::new(FOR_GUESTS, vec![at(name), service(), Expr::accept()])),
+            bridges
+                .keys()
+                .map(|name| Rule::new(FOR_GUESTS, vec![at_interface(name), service(), Expr::accept()])),
         );
     } else if matches!(stage, Stage::ForwardIngress | Stage::ForwardEgress) {
         rules.extend(ipvs::accept_replies(table));

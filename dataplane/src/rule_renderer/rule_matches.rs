@@ -5,6 +5,8 @@
 //! addresses or ICMP becomes one kernel rule for each family; a family that the rule cannot match is left out.
 //!
 //! `notICMP` matches only ICMP packets, as in Calico.
+//!
+//! A `Variant` is one way in which a side of the rule can match: a selector needs further ones for the link-local addresses of its hosts.
 
 use appliance_resources::Action;
 use appliance_resources::expiry::EARLIEST;
@@ -33,7 +35,8 @@ pub(crate) fn kernel_rules(
 ) -> Vec<Rule> {
     let families: Vec<Family> =
         Family::ALL.into_iter().filter(|family| can_match(table, rule, *family)).collect();
-    if families.len() == 2 && !reads_addresses(rule) && timer(table, rule).is_none() {
+    let is_same_for_both = families.len() == 2 && !reads_addresses(rule) && timer(table, rule).is_none();
+    if is_same_for_both {
         return for_family(table, rule, None, label, action);
     }
     families.into_iter().flat_map(|family| for_family(table, rule, Some(family), label, action)).collect()
@@ -49,18 +52,20 @@ fn icmp_protocol(family: Family) -> u8 {
 
 /// Whether the rule can match a packet of this family.
 fn can_match(table: &TableBuilder<'_>, rule: &PolicyRule, family: Family) -> bool {
-    let filtered = family == Family::V4 || table.structure.settings.ipv6;
-    let named = rule.family.is_none_or(|only| only == family);
+    let is_filtered = family == Family::V4 || table.structure.settings.ipv6;
+    let fits_ip_version = rule.family.is_none_or(|only| only == family);
     let lists =
         [&rule.source.nets, &rule.source.not_nets, &rule.destination.nets, &rule.destination.not_nets];
-    let listed =
+    let fits_all_lists =
         lists.into_iter().all(|nets| nets.is_empty() || nets.iter().any(|net| Family::of(net) == family));
     let excludes_all =
         |nets: &[IpNet]| nets.iter().any(|net| Family::of(net) == family && net.prefix_len() == 0);
     let excluded = excludes_all(&rule.source.not_nets) || excludes_all(&rule.destination.not_nets);
     let wants_icmp = rule.icmp.is_some() || rule.not_icmp.is_some();
     let carries_icmp = rule.protocol.is_none_or(|protocol| protocol == icmp_protocol(family));
-    filtered && named && listed && !excluded && (!wants_icmp || carries_icmp)
+    let fits_icmp = !wants_icmp || carries_icmp;
+
+    is_filtered && fits_ip_version && fits_all_lists && !excluded && fits_icmp
 }
 
 /// Whether a condition of the rule differs between IPv4 and IPv6. The patterns name each field, so that a new field cannot be

@@ -1,5 +1,19 @@
 //! Renders a long list of policies section by section. Endpoints share each section that has the same policies for them.
 //!
+//! * A *list* has the policies of one tier for one endpoint, in order. It is stored in *chunks*, which lists share in memory.
+//! * A *section* is some consecutive chunks. A *run* is consecutive policies that are in the same number of lists.
+//! * A *piece* is what is rendered and cached as one: a long run, or what lies between the long runs of a section.
+//! * A *part* is a chain with some policies of a piece (`index`). Its *owner* is the beginning of its name.
+//!
+//! ```text
+//!  list of web1:  [a b c][d e]  [f g h][w]     brackets are chunks
+//!  list of db1:   [a b c][d e]  [f g h][x]
+//!                 section 1     section 2: the long run f g h is a shared piece, and w and x are pieces of their own
+//! ```
+//!
+//! There are three caches. The two in `Sections` last for one table, and let endpoints share rules. `TableBuilder::cached` keeps a piece
+//! from one table to the next.
+//!
 //! Endpoints with different labels have different lists. If two lists have a section that begins at the same place but has other
 //! policies, the second is a *variant* of the first. A changed policy makes each variant that contains it render again.
 //!
@@ -32,6 +46,13 @@ pub(super) struct Sections {
     owners: BTreeSet<String>,
 }
 
+impl Sections {
+    /// Takes this name for a section. Returns false if another section has taken it.
+    fn claim(&mut self, name: &str) -> bool {
+        self.owners.insert(name.to_owned())
+    }
+}
+
 /// The rules for a sequence of chunks or policies, in each use.
 type Rendered<T> = HashMap<Vec<Arc<T>>, BTreeMap<ListUse, Vec<Rule>>>;
 
@@ -44,15 +65,15 @@ pub(super) struct Owner<'a> {
 }
 
 impl TableBuilder<'_> {
-    /// The rules for a list that is not empty. `render` gets the names for its parts, and one section.
+    /// The rules for a list that is not empty. `render_piece` gets the names for the parts, and the policies of one piece.
     pub(super) fn in_sections(
         &mut self,
         list: &PolicyList,
         list_use: &ListUse,
         owner: &Owner<'_>,
-        render: impl Fn(&mut Self, PartNames<'_>, &[Arc<Rules>]) -> Vec<Rule>,
+        render_piece: impl Fn(&mut Self, PartNames<'_>, &[Arc<Rules>]) -> Vec<Rule>,
     ) -> Vec<Rule> {
-        let long = LongList { list, list_use, owner, render: &render };
+        let long = LongList { list, list_use, owner, render_piece: &render_piece };
         self.once(
             |all| &mut all.by_chunks,
             list.chunks(),
@@ -61,18 +82,18 @@ impl TableBuilder<'_> {
         )
     }
 
-    /// The result of `render`, unless the table has the rules for these entries already.
+    /// The result of `on_miss`, unless the cache that `rendered` selects has the rules for these entries already.
     fn once<T: Hash + Eq>(
         &mut self,
         rendered: fn(&mut Sections) -> &mut Rendered<T>,
         entries: &[Arc<T>],
         list_use: &ListUse,
-        render: impl FnOnce(&mut Self, &[Arc<T>]) -> Vec<Rule>,
+        on_miss: impl FnOnce(&mut Self, &[Arc<T>]) -> Vec<Rule>,
     ) -> Vec<Rule> {
         if let Some(known) = rendered(&mut self.sections).get(entries).and_then(|rules| rules.get(list_use)) {
             return known.clone();
         }
-        let rules = render(self, entries);
+        let rules = on_miss(self, entries);
         rendered(&mut self.sections)
             .entry(entries.to_vec())
             .or_default()
@@ -86,20 +107,20 @@ struct LongList<'a, 't> {
     list: &'a PolicyList,
     list_use: &'a ListUse,
     owner: &'a Owner<'a>,
-    render: &'a RenderSection<'a, 't>,
+    render_piece: &'a RenderPiece<'a, 't>,
 }
 
-type RenderSection<'a, 't> = dyn Fn(&mut TableBuilder<'t>, PartNames<'_>, &[Arc<Rules>]) -> Vec<Rule> + 'a;
+type RenderPiece<'a, 't> = dyn Fn(&mut TableBuilder<'t>, PartNames<'_>, &[Arc<Rules>]) -> Vec<Rule> + 'a;
 
 impl<'t> LongList<'_, 't> {
     /// Renders the whole list. It finds the sections from the chunks alone, so it need not read the policies of a section that another
     /// list has too.
     fn whole(&self, table: &mut TableBuilder<'t>, chunks: &[Arc<Chunk>]) -> Vec<Rule> {
         let sizes = table.options.parts;
-        let render = |table: &mut TableBuilder<'t>, chunks: &[Arc<Chunk>]| self.chunks(table, chunks);
+        let render_chunks = |table: &mut TableBuilder<'t>, chunks: &[Arc<Chunk>]| self.chunks(table, chunks);
         sizes
             .sections(chunks, |chunk| chunk.policies().len(), |chunk| chunk.policies()[0].name_hash)
-            .flat_map(|chunks| table.once(|all| &mut all.by_chunks, chunks, self.list_use, render))
+            .flat_map(|chunks| table.once(|all| &mut all.by_chunks, chunks, self.list_use, render_chunks))
             .collect()
     }
 
@@ -113,27 +134,30 @@ impl<'t> LongList<'_, 't> {
     /// Renders one section, piece by piece. The first section that renders a piece takes the name for all its pieces, and later
     /// sections with that name are variants.
     fn section(&self, table: &mut TableBuilder<'t>, section: &[Arc<Rules>]) -> Vec<Rule> {
-        let LongList { list, list_use, owner, render } = *self;
+        let LongList { list, list_use, owner, render_piece } = *self;
 
         // A new policy often becomes the first of its list. So the name of the first section does not depend on its first policy.
         let is_first = list.iter().next() == section.first();
         let name = if is_first { owner.tier.clone() } else { names::section(&owner.tier, &section[0].key) };
 
-        let mut has_name = false;
-        let mut render_piece = |table: &mut TableBuilder<'t>, piece: &[Arc<Rules>]| {
-            has_name = has_name || table.sections.owners.insert(name.clone());
-            let names = match has_name {
+        // The section claims its name only when it meets a piece that this table lacks.
+        let mut owns_name = false;
+        let mut add_piece = |table: &mut TableBuilder<'t>, piece: &[Arc<Rules>]| {
+            if !owns_name {
+                owns_name = table.sections.claim(&name);
+            }
+            let names = match owns_name {
                 true => PartNames::of(&name),
                 false => PartNames { owner: owner.endpoint, shared: Some((&owner.tier, list_use)) },
             };
             let first = Arc::clone(&piece[0].key);
             let id = PieceId::Section { owner: names.owner.to_owned(), first, list_use: list_use.clone() };
-            table.cached(id, piece, |table| render(table, names, piece))
+            table.cached(id, piece, |table| render_piece(table, names, piece))
         };
 
         separated(section, &table.structure.lists_by_selector)
             .into_iter()
-            .flat_map(|piece| table.once(|all| &mut all.by_policies, piece, list_use, &mut render_piece))
+            .flat_map(|piece| table.once(|all| &mut all.by_policies, piece, list_use, &mut add_piece))
             .collect()
     }
 }

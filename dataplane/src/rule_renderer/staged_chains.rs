@@ -6,6 +6,8 @@
 //!
 //! The endpoint jumps to the chain of each tier in turn, because the kernel allows only 16 nested chains. Here, the Pass bit
 //! means that the packet is decided: it skips the later tiers, and leaves all parts of a long tier.
+//!
+//! A *part* is a chain with some rules of a long tier, which a packet skips if it cannot match them (`index`).
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -45,9 +47,10 @@ pub(super) fn render<'a>(
     if !tiers.is_empty() {
         // Endpoints with the same long lists share their chains.
         let known = table.staged.iter().find(|(of, known, _)| *of == stage && *known == tiers);
-        return known
-            .map(|(.., staged)| staged.clone())
-            .or_else(|| Some(tier_chains(table, stage, key, tiers)));
+        if let Some((.., staged)) = known {
+            return Some(staged.clone());
+        }
+        return Some(tier_chains(table, stage, key, tiers));
     }
 
     // No policy is left for this direction. If that is because a staged policy replaces one, the profiles would decide, and each packet
@@ -97,7 +100,9 @@ fn tier_chains<'a>(
     }
 
     let staged = Staged { chains, uses_pass_bit: is_divided || tiers.len() > 1 };
-    table.staged.extend(is_divided.then(|| (stage, tiers, staged.clone())));
+    if is_divided {
+        table.staged.push((stage, tiers, staged.clone()));
+    }
     staged
 }
 
@@ -167,7 +172,8 @@ impl TierChain {
         let rule = &policy.rules(self.direction)[index];
         let mut action =
             Vec::from_iter((rule.action == Action::Deny && policy.is_staged()).then_some(Expr::Counter));
-        if place == ItemPlace::Part || (!self.is_last && rule.action != Action::Pass) {
+        let skips_later_tiers = !self.is_last && rule.action != Action::Pass;
+        if place == ItemPlace::Part || skips_later_tiers {
             action.push(decided(table));
         }
         action.push(Expr::ret());

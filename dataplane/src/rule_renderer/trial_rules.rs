@@ -54,7 +54,10 @@ pub(crate) fn beside(stored: &Ruleset, trial: &Ruleset, own: &BTreeSet<String>) 
     for (name, chain) in &trial.chains {
         let mut rules = chain.rules.to_vec();
         let used = rules.iter_mut().flat_map(Rule::exprs_mut).filter_map(Expr::used_name);
-        used.filter(|name| is_common(name)).for_each(|name| name.replace_range(..PREFIX.len(), ""));
+        // Without the prefix, the rule uses the set of the stored policy.
+        for set in used.filter(|set| is_common(set)) {
+            set.replace_range(..PREFIX.len(), "");
+        }
         both.chains.insert(name.clone(), Chain::new(rules).with_interim(chain.interim));
     }
 
@@ -100,6 +103,8 @@ pub(crate) fn remove(table: &mut Actual) {
     }
     table.sets.retain(|name, _| name != SWITCH && !name.starts_with(PREFIX));
     table.maps.retain(|name, _| !name.starts_with(PREFIX));
+
+    // Each base chain loses its switch, and the chains that exist only for the trial are removed.
     table.chains.retain(|name, chain| {
         let place = released::position_of_trial_switch(chain);
         let has_switch = chain.rules.get(place).is_some_and(|found| found.is(&switch(name)));
