@@ -3,9 +3,12 @@
 //! A plan has only the *cells* (sets of packets that the rules treat alike) that can occur with the present interfaces, addresses and routes.
 //! Some results must also hold after the host has got further ones, as it does while it boots. The search for these has the same conditions
 //! and decisions, but skips no cell.
+//!
+//! A forwarded path has two *halves*: the interface at which a packet arrives, and the one at which it leaves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use appliance_resources::ResourceKey;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::network::{HostNetwork, Routing};
 use appliance_resources::packet::{LOOPBACK, Packet, UNPOLICED};
@@ -49,7 +52,8 @@ impl<'a> AnyNetwork<'a> {
         may_continue: &dyn Fn() -> bool,
         visit: impl Fn(&Packet),
     ) -> bool {
-        let Some(focus) = Focus::on_change(states, &|_| false) else { return true };
+        let no_further_policy = |_: &ResourceKey| false;
+        let Some(focus) = Focus::on_change(states, &no_further_policy) else { return true };
 
         let rules = states.iter().flat_map(|state| state.evaluator.all_rules());
         let named = BTreeSet::from_iter(rules.flat_map(|placed| placed.rule.interfaces()).flatten());

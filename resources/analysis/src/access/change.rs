@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use appliance_resources::ResourceKey;
 use appliance_resources::address::Ranges;
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +22,10 @@ use super::search::HostSearch;
 use super::state::State;
 use crate::evaluator::Changes;
 use crate::tracer::{Comparison, PreparedPolicy};
+
+/// The positions of the two states in a search.
+const BEFORE: usize = 0;
+const AFTER: usize = 1;
 
 /// The effect of a change on new connections.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,7 +102,7 @@ impl AccessChange {
             states: &[before, after],
             inventories: &BTreeMap::new(),
             compares_blocks: true,
-            focus: &|states, _| Focus::on_change(states, &|_| false),
+            focus: &|states, _| focus_on_differences(states),
             may_continue,
         };
 
@@ -142,13 +147,13 @@ impl ChangeScope {
 
     /// The packets to evaluate at a host: those of the changed rules, and the ports for the unchanged rows. `None` if nothing changes there.
     fn focus(&self, states: &[State<'_>], inventory: &Inventory) -> Option<Focus> {
-        let mut focus = Focus::on_change(states, &|_| false)?;
+        let mut focus = focus_on_differences(states)?;
         if let Some(ports) = &self.ports {
             return Some(Focus::on_ports(ports.iter().copied()));
         }
 
         let failsafes =
-            states[1].evaluator.failsafe_ports().map(|(protocol, port, ..)| port_number(protocol, port));
+            states[AFTER].evaluator.failsafe_ports().map(|(protocol, port, ..)| port_number(protocol, port));
         focus.ports = Ranges::of(inventory.programs().into_keys().chain(failsafes).chain([PING]));
         Some(focus)
     }
@@ -192,17 +197,23 @@ impl Content {
         let results = results(places.iter().copied());
         if results.iter().all(|[before, after]| before.has_effect_of(after)) {
             let is_open = cells.way == Way::Incoming && results.iter().any(|[_, after]| after.passes());
-            return is_open.then(|| Content::Unchanged(search.access(cells, places, 1)));
+            return is_open.then(|| Content::Unchanged(search.access(cells, places, AFTER)));
         }
 
         let namer = Namer::new(search, cells, None);
         Some(Content::Changed {
-            before: search.access(cells, places, 0),
-            after: search.access(cells, places, 1),
+            before: search.access(cells, places, BEFORE),
+            after: search.access(cells, places, AFTER),
             lost: namer.peers(places, |[before, after]| before.is_lost_by(after)),
             gained: namer.peers(places, |[before, after]| before.is_gained_by(after)),
         })
     }
+}
+
+/// The packets of the rules that differ between the states. `None` if there are none.
+fn focus_on_differences(states: &[State<'_>]) -> Option<Focus> {
+    let no_further_policy = |_: &ResourceKey| false;
+    Focus::on_change(states, &no_further_policy)
 }
 
 /// Whether a host with these programs has the program of a row at one of the row's ports.

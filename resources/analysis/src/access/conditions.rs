@@ -5,6 +5,8 @@
 //!
 //! The evaluator describes these sets as [`Region`]s. A [`Condition`] is the same in the numbers of the search. It is *in focus* if the
 //! search must visit its packets, for example because its rule has changed.
+//!
+//! A *way* is incoming, outgoing or forwarded. A *state* is one version of the policy. An *end* is the source or the destination.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -166,8 +168,9 @@ impl Collector<'_> {
                 own.extend(named.map(|addresses| outer.clone().with_addresses(end, Some(addresses))));
             }
 
-            match (&outer.ends, own.is_empty() && !self.focus.has_rule(placed.rule)) {
-                ([Some(_), None] | [None, Some(_)], true) => {
+            let can_be_joined = own.is_empty() && !self.focus.has_rule(placed.rule);
+            match &outer.ends {
+                [Some(_), None] | [None, Some(_)] if can_be_joined => {
                     let end = if outer.ends[SOURCE].is_some() { SOURCE } else { DESTINATION };
                     similar
                         .entry((outer.area.clone(), end, placed.rule.interfaces()))
@@ -178,6 +181,7 @@ impl Collector<'_> {
             }
         }
 
+        // A large group of similar rules becomes one region with the addresses of all of them.
         for ((area, end, _), rules) in similar {
             let has_many_shares =
                 area.ranges(Dimension::Port).is_none() && (rules.len() - 1) * rule_count > SHARES_MAX;

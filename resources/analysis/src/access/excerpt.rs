@@ -5,6 +5,9 @@
 //! addresses. These can include addresses for which the table has no row, such as broadcasts.
 //!
 //! Only the first packet counts here, because a socket receives it even if the policy denies the reply.
+//!
+//! A *cell* is a set of packets that the rules treat alike, and a *class* is a number for the addresses that no rule tells apart. A *part*
+//! is some classes with the conditions that hold for them. A *place* is an address of the host, or a server behind it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};

@@ -93,7 +93,7 @@ impl Focus {
         self.rules.contains(&std::ptr::from_ref(rule))
     }
 
-    /// Whether the packets of a DNAT rule are in focus. Those of another program's rule are after any change of our NAT.
+    /// Whether the packets of a DNAT rule are in focus. For a rule of another program, that is the case whenever our NAT has changed.
     pub(super) fn has_nat_rule(&self, rule: &NatRule) -> bool {
         if rule.table != OWN_NAT_TABLE {
             return !self.nat.is_empty();
@@ -114,6 +114,7 @@ impl Focus {
         let named = Ranges::new(self.spans.iter().copied().chain(further));
 
         // Some rules see the port before NAT, and others that after it.
+        // So the result adds the `dialled` ports that NAT sends to a named one, and all ports to which NAT sends these.
         let nat = || states.iter().flat_map(|state| &state.network.nat);
         let leading_there =
             nat().filter(|rule| self.has_nat_rule(rule) || new_ports(rule).any(|port| named.has(port)));

@@ -121,10 +121,9 @@ impl Gains {
         if states.iter().any(|state| !state.network.nat.is_empty())
             && let Some(focus) = focus(&states)
         {
-            self.add(
-                &HostSearch::new(host, &inventory, &states, &focus, &|| true),
-                &[Way::Incoming, Way::Forwarded],
-            );
+            let no_time_limit = || true;
+            let search = HostSearch::new(host, &inventory, &states, &focus, &no_time_limit);
+            self.add(&search, &[Way::Incoming, Way::Forwarded]);
         }
     }
 
@@ -134,10 +133,10 @@ impl Gains {
             for cells in search.decisions::<2>(*way) {
                 let pairs = results(&cells.places);
                 self.lifts_limit |= pairs.iter().any(|[before, after]| lifts_limit(before, after));
-                if pairs
+                let has_gain = pairs
                     .iter()
-                    .any(|[before, after]| before.is_gained_by(after) || gets_replies(before, after))
-                {
+                    .any(|[before, after]| before.is_gained_by(after) || gets_replies(before, after));
+                if has_gain {
                     gained.push(cells.ports);
                 }
             }

@@ -2,6 +2,8 @@
 //!
 //! Hosts are alike if they have the same policy, the same interfaces and the same programs at the changed ports, and if no rule tells their
 //! addresses or their neighbours apart.
+//!
+//! A *state* is one version of the policy. The *focus* is the packets that a search must visit, such as those of the changed rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -115,8 +117,11 @@ impl<'a> ClusterSearch<'a> {
             && other.facts == first.facts
             && other.programs.iter().filter(is_changed).eq(first.programs.iter().filter(is_changed))
             && other.addresses.iter().map(class_of).eq(first.addresses.iter().map(class_of));
-        if !is_similar || other.routes == first.routes {
-            return is_similar;
+        if !is_similar {
+            return false;
+        }
+        if other.routes == first.routes {
+            return true;
         }
 
         // Other routes make no difference if they lead to the same classes of peers, and to the same targets of NAT.

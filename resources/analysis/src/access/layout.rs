@@ -3,6 +3,9 @@
 //! The ports that are treated like those without any rule share the row "all other ports", unless a program listens there. Neighbouring ports
 //! with equal rows become a range. A port gets several rows if its *places* differ, which are the addresses of the host or, for forwarded
 //! connections, the servers.
+//!
+//! A *cell* is a set of packets that the rules treat alike. A *way* is incoming, outgoing or forwarded, and a *link* is an interface with
+//! the peers behind it. A *stranger* is a machine in the internet that no rule names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::repeat_n;
@@ -94,7 +97,9 @@ impl HostSearch<'_> {
         cells: &PortCells<T>,
         content: &impl Fn(&PortCells<T>, &[&Place<T>]) -> Option<C>,
     ) -> Vec<(Target, C)> {
-        if cells.way == Way::Forwarded && !Family::ALL.into_iter().any(|family| self.routes(family)) {
+        let is_only_bridged =
+            cells.way == Way::Forwarded && !Family::ALL.into_iter().any(|family| self.routes(family));
+        if is_only_bridged {
             return self.rows_of_bridges(cells, content);
         }
 

@@ -2,6 +2,8 @@
 //!
 //! The search visits only these, so a table does not list clients at an interface where they cannot arrive. A [`Link`] is one interface with
 //! its peers. The addresses are [`Samples`]: one for each group of addresses that the rules treat alike.
+//!
+//! A `Side` has the peers of one IP version at one interface. A *state* is one version of the policy.
 
 use std::collections::BTreeSet;
 
@@ -76,6 +78,7 @@ impl Links {
             }
         }
 
+        // Add the bridges that no route uses, for the packets within them.
         let bridges = Side::of_unrouted_bridges(network, &states[states.len() - 1].evaluator);
         for sides in bridges.chunk_by(|one, next| one.interface == next.interface) {
             if !all.iter().any(|link| link.is_expected && link.name == sides[0].interface) {
@@ -87,6 +90,7 @@ impl Links {
             }
         }
 
+        // A host without another IPv6 address is represented by a link-local one.
         let own = ByFamily::from_fn(|family| match (family, own.get(family).is_empty()) {
             (Family::V6, true) => sets.samples(&[range_of(&family.address(LINK_LOCAL.0).into())], family),
             _ => sets.samples(own.get(family), family),

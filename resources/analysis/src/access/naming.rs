@@ -43,9 +43,11 @@ impl<'a> Namer<'a> {
         let all = &search.space.sets;
         let mut sets = Vec::new();
         for set in cells.sets.iter().map(|position| all.get(*position)) {
-            let is_version = Family::ALL.into_iter().any(|family| set.classes.covers(all.of_family(family)));
-            if !is_version && (set.states.is_empty() || state.is_none_or(|state| set.states.contains(&state)))
-            {
+            let covers_ip_version =
+                Family::ALL.into_iter().any(|family| set.classes.covers(all.of_family(family)));
+            let is_valid_in_state =
+                set.states.is_empty() || state.is_none_or(|state| set.states.contains(&state));
+            if !covers_ip_version && is_valid_in_state {
                 sets.push((&set.classes, set.group()));
             }
         }
@@ -172,6 +174,7 @@ impl<'a> Namer<'a> {
         let mut around = chosen(largest_first.iter().rev().copied(), wanted);
         around.reverse();
 
+        // The first candidate is the sets around the wanted classes, except the unwanted classes within them.
         let (mut only, mut outer) = cover(&around, wanted, &Ranges::default());
         let has_version = versions.iter().any(|(classes, _)| outer.covers(classes));
         if has_version && (outer.covers(unwanted) || cover(&self.sets, unwanted, wanted).1.covers(unwanted)) {
@@ -190,6 +193,7 @@ impl<'a> Namer<'a> {
             return (with_exceptions, outer.without(&excluded));
         }
 
+        // The second candidate lists the wanted classes without exceptions. The shorter one is used.
         let (only, classes) = self.exactly(&largest_first, wanted, unwanted);
         let plain = Addresses { only, except: Vec::new() };
 

@@ -87,7 +87,10 @@ impl Collector<'_> {
             let stays =
                 |target: &NatTarget| target.address.is_none_or(|to| self.states[0].network.is_own(to));
             translations.extend(rule.targets().map(|target| (dialled.clone(), stays(target), target.port)));
-            translations.extend(rule.target.is_none().then_some((dialled, true, None)));
+            if rule.target.is_none() {
+                let (stays_at_host, new_port) = (true, None);
+                translations.insert((dialled, stays_at_host, new_port));
+            }
 
             // With a set for the targets, a host that has such an address gets a search of its own.
             self.sets.add(&rule.targets().filter_map(|target| target.address).map(IpNet::from).collect());

@@ -7,6 +7,9 @@
 //! A cell is visited only if it can occur: at an address of the host, from a peer behind the interface. The exceptions are peers and
 //! multicast groups that a rule names, such as an IPv6 network on a host without IPv6, because the author of that rule expects a row for
 //! them. In [`super::any_network`], each cell can occur.
+//!
+//! A *link* is an interface with the peers behind it, and a *place* is the other end: an address of the host, or a server behind it. A
+//! *part* is some addresses with the conditions that hold for them.
 
 use std::cell::RefCell;
 use std::collections::btree_map::Entry;
@@ -236,6 +239,7 @@ impl<T: Clone + Ord> Visitor for PortSearch<'_, T> {
             return possible;
         }
 
+        // No link has such a peer. If a rule names it, it counts at each link that leads to no workload.
         let named =
             self.named_by_rule(part, self.walk.peer_end()).filter(|peer| !self.host.network(0).is_own(*peer));
         links()
@@ -248,6 +252,7 @@ impl<T: Clone + Ord> Visitor for PortSearch<'_, T> {
         let links = &self.host.links.all;
         let (from, to) = (&links[link], out_on.map(|position| &links[position]));
 
+        // Without routing, a forwarded packet can only stay within a bridge whose packets are filtered.
         if let Some(to) = to
             && (!self.routes || from.is_only_bridged || to.is_only_bridged)
         {

@@ -65,7 +65,8 @@ fn site_text(policy: &PreparedPolicy, selector: &str) -> Option<String> {
 /// and no colon, which that of a site has.
 fn selector_label(policy: &PreparedPolicy, name: Option<String>, addresses: &AddressUnion) -> Group {
     let mut hosts = BTreeSet::new();
-    if name.as_ref().is_some_and(|name| name.contains('=') && !name.contains(':')) {
+    let is_label = name.as_ref().is_some_and(|name| name.contains('=') && !name.contains(':'));
+    if is_label {
         for (key, object) in policy.objects().of_kind(Kind::HostEndpoint) {
             if let AnyResource::HostEndpoint(endpoint) = object
                 && let Some(own) = policy.objects().addresses(key)
