@@ -125,7 +125,10 @@ fn manifest_of(document: Document, namespaces: NamespaceFlags) -> Result<Manifes
 pub(crate) fn warn(manifests: &[Manifest], console: &mut Console) {
     let (mut origins, comparer) = (Origins::default(), Comparer::default());
     for Manifest { target, resource, origin, empty_fields, .. } in manifests {
-        if let Some(earlier) = origins.insert(origin.clone()).filter(|_| !target.name.is_empty()) {
+        let earlier = origins.insert(origin.clone());
+        if let Some(earlier) = earlier
+            && !target.name.is_empty()
+        {
             let (earlier, later) = (earlier.file_and_line(""), origin.file_and_line(""));
             console.warn(format!(
                 "{target} is twice in the input, and `apply` keeps only the later one ({earlier} and {later})"

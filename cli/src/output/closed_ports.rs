@@ -25,8 +25,9 @@ pub(crate) fn warning(before: Option<&HostExposure>, after: &HostExposure) -> Op
         earlier.any(|old| (old.protocol, old.port) == (service.protocol, service.port) && !is_open(old))
     };
     // Directly after the join, the kernel can still lack the policy. A port that is open only through this gap counts as closed.
-    let closes = |service: &&Service| (!is_open(service) || service.is_open_by_gap) && !was_closed(service);
-    let closed: Vec<&Service> = own_services(after).filter(closes).collect();
+    let is_newly_closed =
+        |service: &&Service| (!is_open(service) || service.is_open_by_gap) && !was_closed(service);
+    let closed: Vec<&Service> = own_services(after).filter(is_newly_closed).collect();
     if closed.is_empty() {
         return None;
     }
@@ -35,6 +36,7 @@ pub(crate) fn warning(before: Option<&HostExposure>, after: &HostExposure) -> Op
     let described = first_names(closed.iter().copied().map(describe), SERVICES_MAX);
     let mut text = Message::from(format!("the join closes these listening ports of {host}: {described}"));
 
+    // NFS 3 changes its ports at each start, so these ports get advice instead of an `allow`.
     let (random, fixed): (Vec<&Service>, Vec<&Service>) =
         closed.into_iter().partition(|service| nfs::has_random_port(service));
     if !random.is_empty() {

@@ -54,14 +54,16 @@ pub(crate) fn list(bullet: &str, messages: &[Message]) -> Message {
 /// Cluster id, quorum, leader and revision.
 fn summary(status: &ClusterStatus) -> Message {
     let name = |id: &str| status.member(id).map_or_else(|| id.to_string(), |member| member.name.clone());
-    let quorum = if status.quorum { "yes" } else { "NO" };
+    let yes_or_no = if status.quorum { "yes" } else { "NO" };
     let (reachable, all) = (status.reachable_voters(), status.voters().count());
     let leader = status.leader.as_deref().map_or_else(|| "none".to_string(), name);
     let number =
         |number: Option<u64>| number.map_or_else(|| "unknown".to_string(), |number| number.to_string());
     let quorum = match status.is_removed() {
         true => "this node was removed from the cluster".to_string(),
-        false => format!("{quorum}: {reachable} of {all} voters reachable, {} needed", status.quorum_size()),
+        false => {
+            format!("{yes_or_no}: {reachable} of {all} voters reachable, {} needed", status.quorum_size())
+        }
     };
     let mut lines = vec![
         ("Cluster", status.cluster.clone()),
@@ -107,8 +109,11 @@ fn members_with_summary(status: &ClusterStatus, now: OffsetDateTime, wide: bool)
     if healthy <= REPLICAS_LISTED_MAX {
         return members(status, now, wide);
     }
+
     let listed = status.members.iter().filter(|member| !is_healthy(member)).cloned().collect();
     let mut table = members(&ClusterStatus { members: listed, ..status.clone() }, now, wide);
+
+    // The shared row fills the columns NAME, ROLE and CONTACT, and leaves the others empty.
     let cells = [format!("({healthy} hosts)"), "replica".to_string(), "yes".to_string()].into_iter();
     let empty = std::iter::repeat_n(String::new(), table.headings.len());
     table.rows.push(cells.chain(empty).take(table.headings.len()).collect());

@@ -20,14 +20,14 @@ const NAMESPACE: Column =
 pub(crate) const LABELS: Column =
     Column { heading: "LABELS", cell: Cell::Labels("/metadata/labels"), shown: Shown::OnRequest };
 
-/// The columns of the default or the wide table. With `namespace`, the column NAMESPACE is first.
-pub(crate) fn of(kind: Kind, wide: bool, namespace: bool) -> Vec<Column> {
+/// The columns of the default or the wide table. With `shows_namespace`, the column NAMESPACE is first.
+pub(crate) fn of(kind: Kind, wide: bool, shows_namespace: bool) -> Vec<Column> {
     let shown = |column: &&Column| match column.shown {
         Shown::Always => true,
         Shown::Wide => wide,
         Shown::OnRequest => false,
     };
-    let first = (namespace && kind.namespaced()).then_some(NAMESPACE);
+    let first = (shows_namespace && kind.namespaced()).then_some(NAMESPACE);
     first.into_iter().chain(kind.info().ctl_columns.iter().filter(shown).copied()).collect()
 }
 
@@ -67,7 +67,7 @@ pub(crate) fn cell(column: &Column, object: &Value) -> String {
             found.map(|found| text(found, &format!("/{field}"))).unwrap_or_default()
         }
         Cell::Since(pointer) => ago(object, pointer),
-        Cell::Computed(text) => text(object),
+        Cell::Computed(compute) => compute(object),
     }
 }
 

@@ -83,12 +83,15 @@ fn go_value(value: Option<&Value>, schema: &Value) -> GoValue {
 
 /// An object with known fields. Go promotes the fields of `ObjectMeta`: `.Name` is `.ObjectMeta.Name`.
 fn structure(object: Option<&Value>, schema: &Value) -> GoValue {
+    // `known` has every field of the schema, even a missing one. `newer` has the fields of the object that the schema lacks.
     let field = |name: &str| object.and_then(|object| object.get(name));
     let properties = schema["properties"].as_object().into_iter().flatten();
     let known = properties.map(|(name, schema)| (name, go_value(field(name), schema)));
     let fields = object.and_then(Value::as_object).into_iter().flatten();
     let newer = fields.filter(|(name, _)| schema["properties"].get(name).is_none());
     let newer = newer.map(|(name, value)| (name, go_value(Some(value), &Value::Null)));
+
+    // Each value is stored under its Go name and under its JSON name.
     let mut names = BTreeMap::new();
     for (name, value) in known.chain(newer) {
         if let ("metadata", GoValue::Map(metadata)) = (name.as_str(), &value) {

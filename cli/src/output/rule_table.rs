@@ -37,7 +37,8 @@ pub(super) fn render(exposure: &Exposure, endpoint: &EndpointExposure, limit: us
 
     let mut rules = rule_rows(&endpoint.rules, PolicyType::Ingress);
     rules.extend(rule_rows(&endpoint.outgoing, PolicyType::Egress));
-    let more = rules.drain(limit.min(rules.len())..).count();
+    let more = rules.len().saturating_sub(limit);
+    rules.truncate(limit);
     rows.extend(rules);
     rows.extend((more > 0).then(|| row(["…", "", "", &format!("and {more} more; -o wide lists all")])));
     Table::new(&["PORT", "ACTION", "FROM", "RULE"], rows).render()
@@ -52,6 +53,8 @@ fn rule_rows(rules: &[RuleExposure], direction: PolicyType) -> Vec<Vec<String>> 
         rows.push((rule_row(listed, direction), can_share.then_some(&listed.rule)));
     }
 
+    // Neighbours that differ only in the first cell, such as `53/tcp` and `53/udp`, become one row with the ports of both.
+    // `dedup_by` passes the later row first, and removes it if the closure returns true.
     rows.dedup_by(|(next, udp), (row, tcp)| {
         if next[1..] == row[1..]
             && let Some(ports) = tcp.zip(*udp).and_then(|(tcp, udp)| shared_ports_text(tcp, udp))

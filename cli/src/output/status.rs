@@ -40,15 +40,15 @@ pub(crate) fn of_all_hosts(status: &ExposureStatus, now: Time, limit: impl Fn(us
 fn one_host(host: &HostExposure, limit: impl Fn(usize) -> usize) -> String {
     let (name, exposure) = (&host.name, &host.exposure);
     let protection = host.state().protection;
-    let mut head = vec![match labels(host, &[]).join(",") {
-        _ if protection == Protection::Open => {
-            format!(
-                "{name} is NOT protected: all ports are open. To protect it: appliance ctl protect {name}"
-            )
-        }
-        labels if labels.is_empty() => format!("{name} is {}.", summary(host)),
-        labels => format!("{name} is {}. Labels: {labels}", summary(host)),
-    }];
+    let label_list = labels(host, &[]).join(",");
+    let headline = if protection == Protection::Open {
+        format!("{name} is NOT protected: all ports are open. To protect it: appliance ctl protect {name}")
+    } else if label_list.is_empty() {
+        format!("{name} is {}.", summary(host))
+    } else {
+        format!("{name} is {}. Labels: {label_list}", summary(host))
+    };
+    let mut head = vec![headline];
     head.extend(all_problems(host).iter().map(|problem| format!("Problem: {problem}")));
     if protection == Protection::Observed {
         head.push(format!("All ports are open. These rules apply after: appliance ctl protect {name}"));
@@ -61,7 +61,8 @@ fn one_host(host: &HostExposure, limit: impl Fn(usize) -> usize) -> String {
 
     let mut tables = String::new();
     for endpoint in &exposure.endpoints {
-        if !endpoint.labels.contains_key(PROTECTED) || exposure.endpoints.len() > 1 {
+        let needs_title = !endpoint.labels.contains_key(PROTECTED) || exposure.endpoints.len() > 1;
+        if needs_title {
             let interface = if endpoint.interface.is_empty() {
                 String::new()
             } else {
@@ -72,6 +73,7 @@ fn one_host(host: &HostExposure, limit: impl Fn(usize) -> usize) -> String {
         tables += &rule_table::render(exposure, endpoint, limit(RULES_MAX));
     }
 
+    // What listens on the host. A service with port 0 stands for a whole protocol.
     let mut tail = Vec::new();
     if host.answered {
         let services = ServiceLines { exposure, limit: limit(SERVICES_MAX) };
@@ -119,11 +121,9 @@ fn all_hosts(hosts: &[HostExposure], services_max: usize) -> String {
         // A port can be published at several addresses.
         open.dedup();
         let open = first_names(open, services_max);
-        let rows = if problems.is_empty() && host.state().protection == Protection::Protected {
-            &mut others
-        } else {
-            &mut troubled
-        };
+
+        let is_healthy = problems.is_empty() && host.state().protection == Protection::Protected;
+        let rows = if is_healthy { &mut others } else { &mut troubled };
         let cells = [host.name.clone(), summary(host).to_owned(), labels, open, problems];
         rows.push(cells.map(|cell| if cell.is_empty() { "-".to_owned() } else { cell }).into());
     }

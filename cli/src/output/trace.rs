@@ -40,10 +40,10 @@ fn endpoint(half: &Half) -> Vec<String> {
 
     let steps = Vec::from_iter(half.steps.iter().map(as_live));
     let stages = steps.chunk_by(|one, next| one.stage == next.stage);
-    let is_long = stages.clone().count() > 1;
+    let has_several_stages = stages.clone().count() > 1;
     let rows: Vec<_> = stages
         .flat_map(|steps| {
-            let heading = is_long.then(|| [stage(&steps[0]), String::new(), String::new()]);
+            let heading = has_several_stages.then(|| [stage(&steps[0]), String::new(), String::new()]);
             heading.into_iter().chain(steps.iter().map(step))
         })
         .collect();
@@ -56,13 +56,14 @@ pub(super) fn stage(step: &LiveStep) -> String {
 
 /// The three cells of a step: what was considered, its action, and a detail such as the last change of the rule.
 pub(super) fn step(step: &LiveStep) -> [String; 3] {
-    let detail = match (step.rule.and(step.action.as_ref()), &step.change) {
-        (Some(_), Some(last)) => change(last),
-        (Some(_), None) => "not stored".to_string(),
-        (None, _) => step.message.clone(),
+    let is_matching_rule = step.rule.is_some() && step.action.is_some();
+    let detail = match (is_matching_rule, &step.change) {
+        (true, Some(last)) => change(last),
+        (true, None) => "not stored".to_string(),
+        (false, _) => step.message.clone(),
     };
     // For a rule that matches, the message lists the options of that rule.
-    let has_options = step.rule.and(step.action.as_ref()).is_some() && !step.message.is_empty();
+    let has_options = is_matching_rule && !step.message.is_empty();
     let detail = if has_options { format!("{}; {detail}", step.message) } else { detail };
     [label(step), step.action.as_ref().map_or("no match".to_owned(), ToString::to_string), detail]
 }

@@ -52,6 +52,7 @@ fn with_included(
     left_out: &mut Vec<String>,
 ) -> Result<Vec<Ports>, String> {
     let mut ports = Vec::new();
+    // `names` is the queue of services, of which the first `done` have been read.
     let mut names = vec![name];
     let mut done = 0;
 
@@ -108,9 +109,9 @@ fn parse(text: &str) -> Result<Service, String> {
 
     // A destination restricts the ports of its own file, and not those of the included services.
     if !destinations.is_empty() {
-        let restricted =
+        let describe =
             |ports| format!("{ports}, which firewalld admits only to {}", destinations.join(" and "));
-        service.left_out.extend(service.ports.drain(..).map(restricted));
+        service.left_out.extend(service.ports.drain(..).map(describe));
     }
     Ok(service)
 }

@@ -111,6 +111,7 @@ impl Services {
                 Err(why) => why,
             };
 
+            // The item is no port and no fixed name, so it must name a profile of this machine or of the stored rules.
             let earlier = stored(item);
             let (name, ports) = match self.profile(item, why) {
                 Ok((profile, ports)) => {
@@ -156,8 +157,7 @@ impl Services {
             let is_named = named.iter().any(|(name, _)| key(name) == key(&other.name));
 
             // No command can add or remove a profile whose name has another meaning, such as `http`.
-            let is_usable = || !self.other_names(std::slice::from_ref(&other.name)).is_empty();
-            if !is_named && ports.iter().any(is_shared) && is_usable() {
+            if !is_named && ports.iter().any(is_shared) && self.needs_profile(&other.name) {
                 specs.push(spec(&other.name, ports, true));
             }
         }
@@ -180,6 +180,11 @@ impl Services {
         items.filter(|(_, parsed)| parsed.is_err()).map(|(item, _)| item).collect()
     }
 
+    /// Whether an argument has an item that only a profile can define.
+    fn needs_profile(&self, argument: &str) -> bool {
+        !self.other_names(&[argument.to_owned()]).is_empty()
+    }
+
     /// The built-in names and those of the profiles, in alphabetical order. `/etc/services` can have thousands, so they are left out.
     pub(crate) fn names(&self) -> Vec<&str> {
         let mut names: BTreeSet<&str> = services().map(|(name, _)| name).collect();
@@ -198,7 +203,7 @@ impl Services {
     pub(crate) fn source(&self, name: &str) -> Option<String> {
         if is_built_in(name) {
             Some(BUILT_IN.to_owned())
-        } else if self.other_names(&[name.to_owned()]).is_empty() {
+        } else if !self.needs_profile(name) {
             Some("/etc/services".to_owned())
         } else {
             self.candidates(name).first().map(|profile| profile.file.display().to_string())
@@ -216,6 +221,8 @@ impl Services {
             ufw::read(&self.root, &mut profiles);
             firewalld::read(&self.root, &mut profiles);
 
+            // A name of cluster software is a profile with the built-in ports, unless the machine has a profile with that name.
+            // A rules file always gets the built-in ports.
             for (name, _) in CLUSTER_SOFTWARE {
                 if self.is_for_rules_file {
                     profiles.all.retain(|profile| key(&profile.name) != name);
@@ -252,7 +259,9 @@ impl Services {
         let ports = first.usable_ports()?;
         for other in others {
             let other_ports = other.usable_ports()?;
-            if !missing(ports, other_ports).is_empty() || !missing(other_ports, ports).is_empty() {
+            let has_same_ports =
+                missing(ports, other_ports).is_empty() && missing(other_ports, ports).is_empty();
+            if !has_same_ports {
                 return Err(format!(
                     "{name:?} stands for {} in {}, and for {} in {}; write the ports that you mean",
                     list(ports),
@@ -268,7 +277,8 @@ impl Services {
             return Err(format!(
                 "{name:?} is a profile of this machine, but a file must mean the same on every host; write its ports: {}",
                 list(ports)
-).into());
+            )
+            .into());
         }
         Ok((first, ports))
     }
@@ -276,7 +286,7 @@ impl Services {
     /// Improves the error `why` about an item that is no port and no name.
     fn unknown(&self, name: &str, why: Message) -> Message {
         if let Some((profile, _)) = name.split_once('/')
-            && !self.other_names(&[profile.to_owned()]).is_empty()
+            && self.needs_profile(profile)
             && !self.candidates(profile).is_empty()
         {
             return format!("{name}: a profile has its own protocols, so write only {}", quoted(profile))
@@ -322,7 +332,8 @@ impl Services {
     /// Notes on a name from the built-in list or `/etc/services` that a profile defines differently. `ports` are those of the name, and
     /// `command` has all ports of the command.
     fn notes_on_fixed_name(&self, name: &str, ports: Ports, command: &[Ports]) -> Vec<String> {
-        if self.is_for_rules_file || !name.starts_with(char::is_alphabetic) || name.contains('/') {
+        let is_bare_name = name.starts_with(char::is_alphabetic) && !name.contains('/');
+        if self.is_for_rules_file || !is_bare_name {
             return Vec::new();
         }
 

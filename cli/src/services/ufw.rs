@@ -47,8 +47,8 @@ fn sections(text: &str) -> Vec<(&str, Vec<String>)> {
 
         // A line that is indented further continues the value of the last key.
         let indentation = line.len() - line.trim_start().len();
-        if let Some((of_key, is_ports)) = last_key
-            && indentation > of_key
+        if let Some((key_indentation, is_ports)) = last_key
+            && indentation > key_indentation
         {
             if is_ports && let Some(value) = sections.last_mut().and_then(|(_, values)| values.last_mut()) {
                 *value += &format!(" {content}");
@@ -69,6 +69,7 @@ fn sections(text: &str) -> Vec<(&str, Vec<String>)> {
     sections
 }
 
+/// Parses the `ports` lines of a section, which must have exactly one.
 fn ports(values: &[String]) -> Result<Vec<Ports>, String> {
     let [value] = values else {
         return Err(format!("it needs one line with ports=, and has {}", values.len()));

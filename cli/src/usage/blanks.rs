@@ -71,7 +71,9 @@ impl Correction {
         };
         let mut rest = &words[start + 1..];
 
+        // Copy the words one by one. A flag that takes several values is copied together with the stray words after it.
         while let [word, later @ ..] = rest {
+            // Read the word as `--flag=value` or as `--flag value`. `following` has the words after the value.
             let (flag, value, following) = match (word.split_once('='), later) {
                 (Some((flag, value)), _) => (flag, value, later),
                 (None, [value, following @ ..]) => (word.as_str(), value.as_str(), following),
@@ -144,7 +146,9 @@ impl<'a> Line<'a> {
             let is_other_end = flag == self.flag_of_hosts()
                 && is_address(next)
                 && !items(&typed).into_iter().any(is_address);
-            if !fits || (!has_comma && (is_other_end || self.begins_with_port(&following[position..]))) {
+            let has_other_meaning = || is_other_end || self.begins_with_port(&following[position..]);
+            let continues_value = fits && (has_comma || !has_other_meaning());
+            if !continues_value {
                 break;
             }
             typed.push(next);
@@ -198,6 +202,7 @@ impl Values {
         })
     }
 
+    /// Whether an item looks like one of these values.
     fn fits(self, item: &str, command: &str, services: &Services) -> bool {
         let is_name =
             item.starts_with(|first: char| first.is_alphabetic() || first == '*') && !item.contains(' ');

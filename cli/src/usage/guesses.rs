@@ -90,8 +90,9 @@ pub(super) fn of_flag(command: &str, flag: &str) -> Option<Message> {
     })?;
 
     // The example of an entry for several commands begins with the first of them, so the reply replaces that word.
+    let is_first_of_several = |word: &str| commands.starts_with(word) && commands.contains('|');
     let example = match example.split_once(' ') {
-        Some((first, _)) if !commands.starts_with(first) || !commands.contains('|') => (*example).to_owned(),
+        Some((first, _)) if !is_first_of_several(first) => (*example).to_owned(),
         Some((_, rest)) if command.ends_with("block") => {
             format!("{command} {}", rest.replace("PORT", "ADDRESS"))
         }
@@ -113,19 +114,21 @@ fn fill(guess: &str, command: &str, words: &[&str]) -> Option<String> {
     for expected in guess.split(' ') {
         let name = expected.trim_end_matches('!');
 
+        let is_optional = name == expected;
         match (Placeholder::named(name), words.next()) {
             (None, None) if expected == END => {}
             (None, Some(word)) if is_one_of(expected, word) => {}
             (Some(placeholder), Some(word)) if placeholder.accepts(word) => {
                 filled = filled.replace(name, &quoted_words([word]))
             }
-            (Some(_), None) if name == expected => {}
+            (Some(_), None) if is_optional => {}
             _ => return None,
         }
     }
 
     // Append the remaining words. Without them, `open 5432 --from db1` would get a command that opens the port to everybody.
-    if filled != command && words.len() > 0 {
+    let has_filled_placeholder = filled != command;
+    if has_filled_placeholder && words.len() > 0 {
         filled += &format!(" {}", quoted_words(words));
     }
     Some(filled)

@@ -111,10 +111,9 @@ pub(crate) fn render(screen: Screen, words: &[&str], length: Length) -> Page {
 
     page.separate();
     if length == Length::Full {
-        notes
-            .split("\n\n")
-            .filter(|note| !note.is_empty())
-            .for_each(|note| page.message(0, note.replace('\n', " "), Tone::Plain));
+        for note in notes.split("\n\n").filter(|note| !note.is_empty()) {
+            page.message(0, note.replace('\n', " "), Tone::Plain);
+        }
     } else if has_more {
         let name = command.get_bin_name().unwrap_or_default();
         let hint = Message::from("All options and more examples: ").shell(format!("{name} --help"));
@@ -212,7 +211,11 @@ fn add_flags(page: &mut Page, command: &Command, length: Length) -> bool {
         }
     }
 
-    let has_more = length == Length::Short && groups.drain(1..).count() > 0;
+    // The short help has only the first group, which has the flags without a heading.
+    let has_more = length == Length::Short && groups.len() > 1;
+    if has_more {
+        groups.truncate(1);
+    }
     for (title, rows) in groups.into_iter().filter(|(_, rows)| !rows.is_empty()) {
         // The usage is the heading of a short help.
         if length == Length::Full {

@@ -183,6 +183,7 @@ pub(crate) fn hint_after_error(words: &[String]) -> Option<Message> {
 
 /// Examples of a command, for a usage error that has no more specific reply.
 pub(crate) fn examples_after_error(words: &[String], error: &clap::Error) -> Option<Message> {
+    // Find the innermost command that the words name, such as `token create`.
     let root = Calicoctl::command();
     let mut command = &root;
     let mut names = Vec::new();
@@ -220,7 +221,7 @@ pub(crate) fn reply_to_verb(words: &[String]) -> Option<Message> {
     };
     let wants_listing = from_command.first() == Some(&"list") && !from_command.iter().any(is_option);
 
-    (has_verb || wants_listing).then(|| guesses::of_command(&from_command)).flatten()
+    if has_verb || wants_listing { guesses::of_command(&from_command) } else { None }
 }
 
 /// The error for a word that is no command of `ctl`, and none of the `own` commands of the program.

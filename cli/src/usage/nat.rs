@@ -28,9 +28,8 @@ pub(super) fn can_begin(word: &str) -> bool {
 
 /// The reply to the `words` after `ctl`, or `None` if they do not ask for NAT. `command_position` is the index of the command in them.
 pub(super) fn translate(words: &[&str], command_position: usize) -> Option<String> {
-    if let Some(reply) =
-        words.first().is_some_and(|first| can_begin(first)).then(|| of_firewalld(words)).flatten()
-    {
+    let may_ask_for_nat = words.first().is_some_and(|first| can_begin(first));
+    if may_ask_for_nat && let Some(reply) = of_firewalld(words) {
         return Some(reply);
     }
 
@@ -92,6 +91,7 @@ fn of_firewalld(words: &[&str]) -> Option<String> {
 
 /// Reads `port=8080:proto=tcp:toport=80:toaddr=10.0.0.5`. The address can have colons of its own.
 fn forward_port(value: &str) -> Option<NatSpec> {
+    // The value of a field ends where the next known field begins.
     let field = |name: &str| {
         let rest = format!(":{value}").split_once(&format!(":{name}="))?.1.to_owned();
         let end =

@@ -81,6 +81,7 @@ pub(crate) fn rewrite(mut words: Vec<String>) -> Vec<String> {
         _ => {}
     }
 
+    // `--dry-run server` becomes `--dry-run`.
     if let Some(flag) = flag_position(&words, "--dry-run")
         && TAKES_NO_HOST_NAMES.contains(&command.as_str())
         && words.get(flag + 1).is_some_and(|value| value == "server")
@@ -96,7 +97,7 @@ fn choose_form(words: &mut Vec<String>) {
     for form in ["pretty", "plain"] {
         for flag in ["-o", "--output"] {
             if let Some(position) = flag_position(words, flag)
-                .filter(|position| words.get(position + 1).is_some_and(|value| value == form))
+                && words.get(position + 1).is_some_and(|value| value == form)
             {
                 words.splice(position..position + 2, [format!("--output-form={form}")]);
             }
@@ -127,6 +128,7 @@ fn move_leading_flags(words: &mut Vec<String>) {
     words.extend(moved);
 }
 
+/// Adds `--confirm` with the default duration if one of `OWN_TRIALS` has another trial flag without it.
 fn add_duration_of_trial(words: &mut Vec<String>, command: &str) {
     let Some((_, duration)) = OWN_TRIALS.iter().find(|(name, _)| *name == command) else { return };
     let has = |flag: &str| words.iter().any(|word| word.split('=').next() == Some(flag));
@@ -144,7 +146,8 @@ fn with_json_as_format(words: Vec<String>) -> Vec<String> {
     let line = |words: &[String]| [&["appliance".to_owned()], words].concat();
 
     let parsed = Calicoctl::try_parse_from(line(&words));
-    if !parsed.is_ok_and(|parsed| parsed.args.command.is_some_and(|command| !command.writes())) {
+    let only_reads = parsed.is_ok_and(|parsed| parsed.args.command.is_some_and(|command| !command.writes()));
+    if !only_reads {
         return words;
     }
 

@@ -55,15 +55,15 @@ pub(super) fn translate(words: &[&str]) -> Option<String> {
     let (action, details) =
         rest.split_first().filter(|(action, details)| ACTIONS.contains(action) && !details.is_empty())?;
     let is_of_ufw = |word: &&str| KEYWORDS.contains(word);
-    let is_ours =
-        rest.len() == words.len() && ACTIONS[..2].contains(action) && !details.iter().any(is_of_ufw);
+    let begins_with_action = rest.len() == words.len();
+    let is_ours = begins_with_action && ["allow", "deny"].contains(action) && !details.iter().any(is_of_ufw);
     if is_ours || details.iter().any(|word| word.starts_with('-')) {
         return None;
     }
-    Some(
-        read(details, &mut rule)
-            .map_or_else(|why| format!("this is the form of ufw, but {why}"), |()| describe(action, rule)),
-    )
+    Some(match read(details, &mut rule) {
+        Ok(()) => describe(action, rule),
+        Err(why) => format!("this is the form of ufw, but {why}"),
+    })
 }
 
 /// The reply to `ufw default ACTION DIRECTION`.
@@ -124,8 +124,11 @@ fn describe(action: &str, mut rule: RuleSpec) -> String {
     let is_for_clients = !rule.out && !rule.forward && rule.to.is_none();
 
     // A `deny from ADDRESS` for all ports and interfaces is a block here.
-    if let (false, true, "any", Some(from), None) =
-        (allows, is_for_clients, &*rule.ports[0], &rule.from, &rule.on)
+    let is_for_everything = rule.ports[0] == "any" && rule.on.is_none();
+    if !allows
+        && is_for_clients
+        && is_for_everything
+        && let Some(from) = &rule.from
     {
         return reply(&[if rule.remove { "unblock" } else { "block" }, &from[0]])
             + "\nA block applies to all hosts of the cluster.";
@@ -142,13 +145,9 @@ fn describe(action: &str, mut rule: RuleSpec) -> String {
     let is_ssh = ["22", "22/tcp", "ssh", "ssh/tcp", "openssh"].contains(&&*rule.ports[0].to_lowercase());
     // `--ssh-from` takes no names.
     let has_name = rule.from.iter().flatten().any(|client| domain::check(client).is_ok());
-    if is_ssh
-        && !has_name
-        && allows
-        && is_for_clients
-        && !rule.remove
-        && (rule.from.is_some() || rule.on.is_some())
-    {
+    let adds_allow = allows && is_for_clients && !rule.remove;
+    let is_restricted = rule.from.is_some() || rule.on.is_some();
+    if is_ssh && !has_name && adds_allow && is_restricted {
         let mut words = vec!["protect"];
         for (flag, values) in [("--ssh-from", &rule.from), ("--ssh-on", &rule.on)] {
             words.extend(values.iter().flat_map(|values| [flag, &values[0]]));

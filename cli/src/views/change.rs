@@ -48,7 +48,8 @@ pub(crate) fn results(
         };
 
         let text = sentence(result, made, now).unwrap_or_else(|| message.clone());
-        if made != Made::DryRun && verbs(result).is_some() {
+        let is_real_change = made != Made::DryRun && verbs(result).is_some();
+        if is_real_change {
             page.paragraph(0, &[page.mark(mark), Span::plain(text + &share + made.suffix())]);
         } else {
             page.message(0, text, Tone::Plain);
@@ -129,13 +130,15 @@ pub(crate) fn summarise_imported_rules(status: &mut CommandStatus) {
     };
     let has_new_rule = status.results.iter().any(|result| is_rule(result) && result.changed);
 
+    // Each message belongs to the result with the same index, so both lists lose the same positions.
     let mut results = status.results.iter();
     status.messages.retain(|_| !results.next().is_some_and(is_rule));
     status.results.retain(|result| !is_rule(result));
 
     if has_new_rule {
         status.messages.push("Imported: the rules above".to_owned());
-        status.results.push(ResultLine::new(Import, "the rules above", true));
+        let changed = true;
+        status.results.push(ResultLine::new(Import, "the rules above", changed));
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! A *flow* has all connections of one client to one port. Broadcasts, scans, blocked addresses and the cluster's own connections are
 //! *noise*, which is only summed up in one line unless the user asks for it.
+//! A `Run` is one row: a flow, or the sum of the flows to consecutive ports.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -36,7 +37,11 @@ pub(crate) struct Wanted {
 
 impl Wanted {
     pub(crate) fn lists(&self, flow: &Flow) -> bool {
-        self.has_noise || !(flow.is_broadcast || flow.decision.is(Check::Blocked) || self.is_of_cluster(flow))
+        self.has_noise || !self.is_noise(flow)
+    }
+
+    fn is_noise(&self, flow: &Flow) -> bool {
+        flow.is_broadcast || flow.decision.is(Check::Blocked) || self.is_of_cluster(flow)
     }
 
     /// Whether a flow is an allowed connection between two members. A stranger at a port of the cluster is worth a row.
@@ -56,7 +61,8 @@ pub(crate) fn render(screen: Screen, traffic: &HostTraffic, wanted: &Wanted) -> 
     let (listed, hidden): (Vec<&Flow>, Vec<&Flow>) =
         traffic.flows.iter().partition(|flow| wanted.lists(flow));
     let mut listed = port_runs::join(&listed);
-    let beyond_limit = listed.drain(wanted.rows_max.min(listed.len())..).count();
+    let beyond_limit = listed.len().saturating_sub(wanted.rows_max);
+    listed.truncate(wanted.rows_max);
     let noise = noise(traffic, &hidden, wanted);
 
     if listed.is_empty() {
@@ -116,7 +122,8 @@ pub(crate) fn lines(screen: Screen, flows: &[Flow], wanted: &Wanted) -> Page {
     let mut page = Page::new(screen);
     for flow in flows.iter().filter(|flow| wanted.lists(flow)) {
         let mut spans = vec![Span::plain(format!("{} to {}, {}: ", client(flow), server(flow), port(flow)))];
-        spans.extend(why(&page, flow, true));
+        let names_verdict = true;
+        spans.extend(why(&page, flow, names_verdict));
         page.paragraph(0, &spans);
     }
     page

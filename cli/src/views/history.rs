@@ -47,6 +47,7 @@ pub(crate) fn render(screen: Screen, revisions: &[Revision], current: u64, now: 
             Ok(number) if !is_wide => shorten(number, current),
             _ => metadata.name.clone(),
         };
+        // Only the first row of a change has these cells. `take` leaves empty ones for its further rows.
         let mut first_cells = [cell(number, Tone::Strong), plain(when), plain(who(spec))];
         for action in actions {
             rows.push(std::mem::take(&mut first_cells).into_iter().chain([action]).collect());
@@ -83,7 +84,9 @@ pub(crate) fn of_one(screen: Screen, Revision { metadata, spec }: &Revision, typ
     }
 
     let mut kinds = spec.changes.iter().filter_map(|change| Kind::from_name(&change.kind));
-    if spec.action.is_empty() && !is_bookkeeping(spec) && kinds.any(|kind| Kind::POLICY.contains(&kind)) {
+    let offers_undo =
+        spec.action.is_empty() && !is_bookkeeping(spec) && kinds.any(|kind| Kind::POLICY.contains(&kind));
+    if offers_undo {
         page.separate();
         page.message(INDENT, Message::from("To take it back: ").ctl(format!("undo {typed}")), Tone::Faint);
     }
@@ -95,6 +98,7 @@ pub(crate) fn who(spec: &RevisionSpec) -> &str {
     if spec.person.is_empty() { spec.author.trim_start_matches(NODE) } else { &spec.person }
 }
 
+/// What a change has done: one cell for each of its first `limit` commands, or one cell with a summary.
 pub(crate) fn actions(spec: &RevisionSpec, limit: usize) -> Vec<Cell> {
     if spec.is_join {
         return vec![plain("joined the cluster")];

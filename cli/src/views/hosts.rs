@@ -32,6 +32,7 @@ pub(crate) fn render(
 ) -> Page {
     let mut page = Page::new(screen);
     let mut hosts: Vec<&HostExposure> = status.hosts.iter().collect();
+    // The key says whether a host is healthy. `false` sorts first.
     hosts.sort_by_key(|host| {
         host.state().protection == Protection::Protected && host::all_problems(host).is_empty()
     });
@@ -44,7 +45,9 @@ pub(crate) fn render(
     // While all hosts answer, SEEN says "now" in each row, so a narrow screen leaves it out.
     if screen.width < WIDE_SCREEN && hosts.iter().all(|host| host.answered) {
         headings.remove(SEEN);
-        rows.iter_mut().for_each(|row| drop(row.remove(SEEN)));
+        for row in &mut rows {
+            row.remove(SEEN);
+        }
     }
     page.table(&headings, &rows);
 

@@ -205,8 +205,8 @@ impl Page {
             self.blanks += span.text.len() - text.len();
 
             // A remark stays in one piece if the next line has room for it.
-            if span.tone == Tone::Faint && !self.fits(text.width()) && text.width() <= self.room_after(indent)
-            {
+            let is_remark = span.tone == Tone::Faint;
+            if is_remark && !self.fits(text.width()) && text.width() <= self.room_after(indent) {
                 self.restart_at(indent);
             }
             if span.tone == Tone::Command {
@@ -247,11 +247,7 @@ impl Page {
             let is_long = content.width() > self.room_after(indent);
             for part in content.split_inclusive(|letter| is_long && letter == ',') {
                 if !self.fits(part.width()) {
-                    self.restart_at(if part.width() > self.room_after(indent) {
-                        indent.min(SHALLOW)
-                    } else {
-                        indent
-                    });
+                    self.wrap_before(part.width(), indent);
                 }
                 self.push(part, tone);
             }
@@ -263,7 +259,7 @@ impl Page {
     fn write_command(&mut self, command: &str, indent: usize) {
         let width = command.width();
         if !self.fits(width) {
-            self.restart_at(if width <= self.room_after(indent) { indent } else { indent.min(SHALLOW) });
+            self.wrap_before(width, indent);
         }
         if self.fits(width) {
             return self.push(command, Tone::Command);
@@ -282,6 +278,11 @@ impl Page {
 
     fn fits(&self, width: usize) -> bool {
         self.column + self.blanks + width <= self.screen.width
+    }
+
+    /// Continues on an empty line for a text of this width: at `indent` if it fits there, and otherwise no deeper than `SHALLOW`.
+    fn wrap_before(&mut self, width: usize, indent: usize) {
+        self.restart_at(if width <= self.room_after(indent) { indent } else { indent.min(SHALLOW) });
     }
 
     /// Continues at this column of an empty line.
@@ -340,6 +341,7 @@ fn shell_parts(command: &str) -> Vec<&str> {
     let mut letters = command.char_indices();
     while let Some((position, letter)) = letters.next() {
         match (quote, letter) {
+            // A backslash escapes the next character, except between single quotes or backticks.
             (None | Some('"'), '\\') => drop(letters.next()),
             (None, '\'' | '"' | '`') => quote = Some(letter),
             (Some(open), _) if open == letter => quote = None,

@@ -60,7 +60,8 @@ impl PlanView<'_> {
     /// Only the problems of the hosts, for a `protect` that has nothing to change.
     pub(crate) fn without_plan(self, screen: Screen) -> Page {
         let mut page = Page::new(screen);
-        self.add_notes(&mut page, true);
+        let needs_names = true;
+        self.add_notes(&mut page, needs_names);
         page.separate();
         page
     }
@@ -120,6 +121,7 @@ impl PlanView<'_> {
 fn add_rows(page: &mut Page, rows: &[PlanRow], mut columns: Vec<Column<'_>>) {
     narrow(&mut columns, page.room_after(FIRST_COLUMN));
 
+    // Index 0 is the heading, which has no sign.
     let signs = [None].into_iter().chain(rows.iter().map(|row| Some(row.sign)));
     for (index, sign) in signs.enumerate() {
         if let Some(sign) = sign {
@@ -150,6 +152,7 @@ fn narrow(columns: &mut [Column<'_>], room: usize) {
     }
 
     while columns.iter().map(|column| column.width + GAP).sum::<usize>() > room + GAP {
+        // A column can shrink while it is wider than its heading and than its longest word.
         let flexible = columns.iter_mut().filter(|column| {
             let words = column.cells.iter().flat_map(|cell| cell.split(' '));
             column.width > widest(words.chain([column.cells[0]]))

@@ -51,11 +51,13 @@ impl Run {
 
 /// Merges flows, which are sorted by importance, into runs. Each run takes the place of its most important flow.
 pub(super) fn join(flows: &[&Flow]) -> Vec<Run> {
+    // Each flow is paired with its place in the order of importance. Sorting makes the flows to consecutive ports neighbours.
     let mut sorted = Vec::from_iter(flows.iter().copied().zip(0_usize..));
     sorted.sort_by_key(|(flow, _)| (&flow.host, &flow.decision, flow.key));
 
     let mut runs = BTreeMap::new();
     for neighbours in sorted.chunk_by(|(one, _), (next, _)| is_continued_by(one, next)) {
+        // Too few neighbours for a run stay single flows.
         let length = if neighbours.len() < RUN_PORTS_MIN { 1 } else { neighbours.len() };
         for part in neighbours.chunks(length) {
             let place = part.iter().map(|(_, place)| *place).min();

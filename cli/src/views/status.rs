@@ -53,6 +53,7 @@ pub(crate) fn of_one_host(
     let mut page = Page::new(screen);
     head(&mut page, host);
 
+    // The table of ports, and the other rules.
     let all = host.access.iter().flat_map(|table| port_rows::of(host, table, is_wide));
     let (standard, mut rows): (Vec<_>, Vec<_>) = all.partition(|row| row.is_standard);
     let more = port_rows::shorten(&mut rows, limit(ROWS_MAX));
@@ -68,6 +69,7 @@ pub(crate) fn of_one_host(
     remarks(&mut page, host);
     other_rules(&mut page, host, now, limit(ROWS_MAX));
 
+    // The facts below the tables.
     let mut facts = open_without_row(host, &standard, is_wide);
     if host.answered {
         facts.extend(ServiceLines { exposure: &host.exposure, limit: limit(BLOCKS_MAX) }.faults());
@@ -155,6 +157,8 @@ pub(super) fn cluster_facts(status: &ExposureStatus, now: Time, blocks_max: usiz
     if !status.never_blocked.is_empty() {
         facts.push(Fact::new(FactKind::NeverBlocked, first_names(&status.never_blocked, blocks_max)));
     }
+
+    // A list that is shown among the blocks has its age there, and needs no line of its own.
     for list in &status.lists {
         if !shown.iter().any(|block| block.list && block.name == list.name) {
             let age = list_age(list, now).map(|age| format!(" ({age})")).unwrap_or_default();
@@ -276,9 +280,8 @@ fn other_rules(page: &mut Page, host: &HostExposure, now: Time, rules_max: usize
         let mut seen = BTreeSet::new();
         groups.retain(|group| {
             let RuleExposure { policy, command, rule, .. } = group[0];
-            nat_name(&policy.name).is_none()
-                || command.is_none()
-                || seen.insert((command, rule.options().expires))
+            let is_nat_command = nat_name(&policy.name).is_some() && command.is_some();
+            if is_nat_command { seen.insert((command, rule.options().expires)) } else { true }
         });
 
         let rows: Vec<_> = groups
@@ -318,8 +321,8 @@ fn open_without_row(host: &HostExposure, standard: &[PortRow<'_>], is_wide: bool
     }
     if !exposure.cluster_ports.is_empty() {
         let ports = Vec::from_iter(exposure.cluster_ports.iter().map(u16::to_string)).join(" and ");
-        let limit = " (limited by cluster-access, unless a host is offline)";
-        let clients = if exposure.has_cluster_access { limit } else { "" };
+        let restriction = " (limited by cluster-access, unless a host is offline)";
+        let clients = if exposure.has_cluster_access { restriction } else { "" };
         incoming.push(format!("the cluster's ports {ports}{clients}"));
     }
     incoming.extend(exposure.without_rule.iter().flat_map(|exemptions| texts(&exemptions.incoming)));

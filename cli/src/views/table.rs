@@ -60,10 +60,11 @@ fn column_starts(headings: &[&str], rows: &[Vec<Cell>], screen_width: usize) -> 
         widest.max(headings[column].width())
     };
 
-    // `widths` has all columns but the last, which takes the remaining room and needs at least `last`.
+    // `widths` has all columns but the last, which takes the remaining room and needs at least `last_width_min`.
     let mut widths: Vec<usize> = (0..headings.len()).map(|column| widest_below(column, usize::MAX)).collect();
-    let last = widths.pop().unwrap_or_default().min(TEXT_WIDTH_MIN);
+    let last_width_min = widths.pop().unwrap_or_default().min(TEXT_WIDTH_MIN);
 
+    // Each round narrows the widest column that can shrink to the width of its next narrower cell.
     loop {
         let can_shrink = |column: &usize| widest_below(*column, widths[*column]) < widths[*column];
         let Some(column) = (0..widths.len()).filter(can_shrink).max_by_key(|column| widths[*column]) else {
@@ -79,7 +80,8 @@ fn column_starts(headings: &[&str], rows: &[Vec<Cell>], screen_width: usize) -> 
         narrower[column] = widest_below(column, widths[column]);
         let is_better =
             fitting_rows(rows, &narrower, screen_width) > fitting_rows(rows, &widths, screen_width);
-        if !is_better && last_width(&widths, screen_width) >= last {
+        let last_has_room = last_width(&widths, screen_width) >= last_width_min;
+        if last_has_room && !is_better {
             break;
         }
         widths = narrower;

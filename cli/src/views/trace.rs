@@ -155,6 +155,7 @@ fn notes(answer: &Answer) -> Vec<&String> {
 
     let denial = answer.halves.iter().find(|half| half.verdict == Verdict::Deny).and_then(deciding_step);
     let is_only_for_nat = denial.is_some_and(|step| matches!(step.check, Some(Check::OnlyForNat)));
+    // The remarks that the view shows in another place are left out.
     let below = answer.remarks.iter().filter(|remark| match remark.kind {
         NoteKind::TrialLeftOut | NoteKind::ForeignDrop | NoteKind::Obstacle | NoteKind::UnknownNat => false,
         NoteKind::NotForwarded => !is_only_for_nat && !stops_allowed(answer, remark),
@@ -216,9 +217,11 @@ fn decision(page: &mut Page, answer: &Answer, half: &Half, asked: &Asked<'_>, le
     }
     page.message(INDENT, format!("From {} to {}", asked.from, asked.to), Tone::Faint);
 
-    let Some(last) = step else { return };
-    if let Some(change) =
-        last.change.as_ref().filter(|change| last.policy.is_some() && !change.author.is_empty())
+    // Who has added the deciding rule.
+    let Some(step) = step else { return };
+    if step.policy.is_some()
+        && let Some(change) = &step.change
+        && !change.author.is_empty()
     {
         let reason =
             if change.reason.is_empty() { String::new() } else { format!(": \"{}\"", change.reason) };
@@ -245,11 +248,11 @@ fn decision(page: &mut Page, answer: &Answer, half: &Half, asked: &Asked<'_>, le
 pub(crate) fn closest(answer: &Answer, half: &Half, asked: &Asked<'_>) -> Vec<(Cell, Option<String>)> {
     let lacks_rule =
         deciding_step(half).is_some_and(|step| matches!(step.check, Some(Check::End | Check::EndOfTier)));
-    let Some((protocol, port)) =
-        asked.service.filter(|(protocol, _)| lacks_rule && ![ICMP, ICMP_V6].contains(protocol))
-    else {
+    let Some((protocol, port)) = asked.service else { return Vec::new() };
+    if !lacks_rule || [ICMP, ICMP_V6].contains(&protocol) {
         return Vec::new();
-    };
+    }
+
     let allows_port = |step: &&Step| {
         let rule = step.content.as_ref();
         rule.is_some_and(|rule| rule.action == Action::Allow && has_port(rule, protocol, port))
@@ -258,7 +261,7 @@ pub(crate) fn closest(answer: &Answer, half: &Half, asked: &Asked<'_>) -> Vec<(C
     let lacks_protection = answer.remarks.iter().any(|remark| remark.kind == NoteKind::UnprotectedClient);
     let reason = |step: &Step| {
         let is_about_labels = matches!(step.mismatch, Some(Condition::Source(EntityCondition::Selector)));
-        (!(lacks_protection && is_about_labels)).then(|| mismatch(step, asked.from))
+        if lacks_protection && is_about_labels { None } else { Some(mismatch(step, asked.from)) }
     };
 
     let mut closest: Vec<&Step> = half.steps.iter().filter(allows_port).collect();

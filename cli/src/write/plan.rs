@@ -80,6 +80,7 @@ impl PlanRequest {
         client: &Client,
     ) -> Result<(), CommandError> {
         let has_screen = env.console.screen().is_some();
+        // A terminal needs the plan, and a pipe the impact. A strict check on a terminal and collected output in a pipe need both.
         let parts = if has_screen && !self.is_strict {
             WantedPlan::Only
         } else if has_screen || env.console.collects_output() {
@@ -90,7 +91,8 @@ impl PlanRequest {
 
         let status = self.ask(client, parts).await.inspect_err(|_| env.console.print_omitted_warnings())?;
         let planned = if has_screen { self.read(client, &status)? } else { None };
-        if !planned.as_ref().is_some_and(|planned| planned.plan.has_all_rows()) {
+        let shows_whole_plan = planned.as_ref().is_some_and(|planned| planned.plan.has_all_rows());
+        if !shows_whole_plan {
             env.console.print_omitted_warnings();
         }
         match planned {
@@ -182,6 +184,7 @@ fn print_released(env: &mut Environment, client: &Client, mut impact: ImpactStat
 
 /// Fills in the program names that the node could not find on this host. `ctl` may have the right to inspect more processes than the node.
 pub(super) fn add_programs(client: &Client, plan: &mut Plan) {
+    // The sockets of this machine describe only a group that consists of the local node's host.
     let own = [client.node().unwrap_or_default()];
     let mut groups = plan.change.groups.iter_mut();
     let Some(group) = groups.find(|group| client.is_local() && group.hosts == own) else { return };

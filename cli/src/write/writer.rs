@@ -121,6 +121,7 @@ impl<'a> Writer<'a> {
         self.replace_from(manifest, "replace", None).await
     }
 
+    /// Replaces an object by a manifest. `stored` is the object, if the caller has just read it.
     async fn replace_from(
         &self,
         manifest: &Manifest,
@@ -140,7 +141,8 @@ impl<'a> Writer<'a> {
         target: &ResourceKey,
         change: Edit<'_>,
     ) -> Result<Written, WriteError> {
-        self.compare_and_swap(verb, target, None, None, change).await
+        let (required, stored) = (None, None);
+        self.compare_and_swap(verb, target, required, stored, change).await
     }
 
     /// Changes an object if it has the `required` version. `stored` is the object, if the caller has just read it.
@@ -174,9 +176,10 @@ impl<'a> Writer<'a> {
                 object::set_version(&mut object, &version);
             }
 
+            let can_retry = required.is_none() && !has_own_version;
             match self.client.replace(self.permit, target, &object).await {
                 Ok(after) => return Ok(self.updated(&before, &after).noted(self.client, target)),
-                Err(error) if error.is_conflict() && required.is_none() && !has_own_version => {
+                Err(error) if error.is_conflict() && can_retry => {
                     tracing::info!(%target, attempt, "another client changed the object, trying again");
                     tokio::time::sleep(UPDATE_PAUSE * attempt).await;
                 }

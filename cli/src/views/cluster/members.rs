@@ -75,8 +75,11 @@ pub(super) fn failures(page: &mut Page, status: &ClusterStatus) {
     let voters = Vec::from_iter(status.voters());
     let spare = status.spare_voters();
 
+    if !status.quorum {
+        return;
+    }
+
     let mut text = match voters[..] {
-        _ if !status.quorum => return,
         [only] => format!("Only {} votes, so nobody can change the rules while it is down.", only.name),
         [first, second] => {
             format!("If {} or {} fails, nobody can change the rules.", first.name, second.name)
@@ -100,9 +103,9 @@ pub(super) fn table(page: &mut Page, status: &ClusterStatus, wanted: Rows) {
             && state(member).0 == Mark::Protected
     };
     let well = status.members.iter().filter(is_well).count();
-    let counts_replicas = wanted == Rows::Summary && well > REPLICAS_LISTED_MAX;
+    let hides_well_replicas = wanted == Rows::Summary && well > REPLICAS_LISTED_MAX;
 
-    let listed = status.members.iter().filter(|member| !(counts_replicas && is_well(member)));
+    let listed = status.members.iter().filter(|member| !(hides_well_replicas && is_well(member)));
     let mut rows = Vec::from_iter(listed.map(|member| row(page, status, member)));
 
     let absent = BTreeSet::from_iter(status.not_returned.iter().map(|host| &host.name));
@@ -112,7 +115,7 @@ pub(super) fn table(page: &mut Page, status: &ClusterStatus, wanted: Rows) {
     }
     page.table(&["HOST", "STATE", "ADDRESS", "ROLE", "SEEN"], &rows);
 
-    if counts_replicas {
+    if hides_well_replicas {
         let text = format!(
             "{} answer and are protected. To list them: ",
             many(well, "further host", "further hosts")

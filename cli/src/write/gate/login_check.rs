@@ -73,8 +73,11 @@ pub(super) async fn of_batch(
     known: Forecast,
 ) -> Result<(Risk, Option<Forecast>), ClientError> {
     let mut finding = with_effects(client, &known.written(changes)).await?;
-    let has_parts = changes.len() > 1 && client.knows_ssh() && changes.iter().any(Change::is_about_packets);
-    if finding.risk == Risk::None && !has_parts {
+
+    // If the node refuses some objects, the rest can have another risk than the whole batch. The forecast says which it will refuse.
+    let may_be_risky_in_part =
+        changes.len() > 1 && client.knows_ssh() && changes.iter().any(Change::is_about_packets);
+    if finding.risk == Risk::None && !may_be_risky_in_part {
         return Ok((finding.print(env), None));
     }
 
@@ -87,6 +90,7 @@ pub(super) async fn of_batch(
             Ok((finding.print(env), Some(forecast)))
         }
         Err(error) if error.is_connection() => Err(error),
+        // Without the forecast, a risk that was found still counts, but "no risk" becomes "unknown".
         Err(error) => match finding.print(env) {
             Risk::None => Ok((failed(env, error), None)),
             risk => Ok((risk, None)),
@@ -263,6 +267,7 @@ async fn ask_forecast(
 async fn ask_for_risk(client: &Client, change: ImpactRequest) -> Result<Finding, ClientError> {
     let flags = ImpactFlags { risk: true, ..ImpactFlags::default() };
     let mut finding = Finding::of(ask(client, change, flags).await?);
+    // Only the warnings about a lock-out or about the check itself are kept. With an unknown risk, all are kept.
     if finding.risk != Risk::Unknown {
         finding.warnings.retain(|warning| is_cut_off(warning) || warning.reason == WarningReason::NotChecked);
     }
@@ -360,8 +365,9 @@ impl CheckedAddresses {
     fn shorten<T>(&self, list: &mut Vec<T>, text: impl Fn(&T) -> &str) {
         let last = list.pop();
         list.retain(|entry| {
-            parse_net(text(entry))
-                .is_none_or(|net| self.0.range(net.network()..=net.broadcast()).next().is_some())
+            let Some(net) = parse_net(text(entry)) else { return true };
+            let mut checked_in_net = self.0.range(net.network()..=net.broadcast());
+            checked_in_net.next().is_some()
         });
         list.extend(last);
     }

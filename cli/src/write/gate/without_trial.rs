@@ -86,8 +86,9 @@ impl Untried {
     /// Examines a change of this host while its node is stopped.
     pub(crate) async fn of_stopped_node(env: &mut Environment, change: StoppedChange) -> Untried {
         let logins = env.logins();
-        let session = Session::without_node(env, !logins.sessions.is_empty());
-        let knows_ssh = !logins.sessions.is_empty() || !logins.ssh_ports.is_empty();
+        let has_ssh_sessions = !logins.sessions.is_empty();
+        let session = Session::without_node(env, has_ssh_sessions);
+        let knows_ssh = has_ssh_sessions || !logins.ssh_ports.is_empty();
 
         let calculate = env.offline.plan;
         let result = tokio::task::spawn_blocking(move || calculate(change, logins)).await;
@@ -129,6 +130,7 @@ impl Untried {
         }
     }
 
+    /// Prints the plan and the warnings of an answer, and keeps what `pass` needs.
     fn shown(env: &mut Environment, session: Session, answer: AdminPlan) -> Untried {
         let AdminPlan { plan, logins, warnings, is_complete } = answer;
         let takes_access = can_take_access(&plan);
