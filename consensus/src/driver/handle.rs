@@ -56,6 +56,7 @@ impl Raft {
 
     /// Waits until this member's state can serve a linearizable read. Returns the last applied entry.
     pub async fn read_index(&self) -> Result<u64, ReadError> {
+        // A read changes nothing, so it has no uncertain outcome if the member stops before it answers.
         let errors = [ReadError::Busy, ReadError::Stopped, ReadError::Stopped];
         self.request(|waiter| Input::Read { waiter }, errors).await
     }
@@ -105,10 +106,8 @@ impl Raft {
             return;
         }
         // Without an index there is no leader, or this member has stopped.
-        let _ = match self.read_index().await {
-            Ok(index) => self.wait_status(|status| status.shows(change) || status.applied >= index).await,
-            Err(_) => None,
-        };
+        let Ok(index) = self.read_index().await else { return };
+        self.wait_status(|status| status.shows(change) || status.applied >= index).await;
     }
 
     /// Names the learners that an operator demoted, in place of those from the last call. They are not promoted

@@ -151,9 +151,12 @@ impl<M: StateMachine> Driver<M> {
         // timeout.
         let mut ticks_left = self.core.membership.config.election_ticks;
         while ticks_left > 0 && self.core.transfer_before_stop() {
-            let before = next_tick;
+            let awaited_tick = next_tick;
             let flow = self.run_once(&mut next_tick)?;
-            ticks_left -= u32::from(next_tick != before);
+            let has_ticked = next_tick != awaited_tick;
+            if has_ticked {
+                ticks_left -= 1;
+            }
             if flow == Flow::NoHandles {
                 break;
             }
@@ -252,10 +255,9 @@ impl<M: StateMachine> Driver<M> {
             return Ok(());
         }
         let has_replicas = self.replicas.load(Ordering::Relaxed) > 0;
-        let update = match has_replicas && status.first <= after + 1 {
-            true => Some(self.core.update_after(after)?),
-            false => None,
-        };
+        let log_has_entries = status.first <= after + 1;
+        let update =
+            if has_replicas && log_has_entries { Some(self.core.update_after(after)?) } else { None };
         let newest = SharedUpdate { after, applied: status.applied, update, frames: OnceLock::new() };
         self.newest.send_replace(Arc::new(newest));
         Ok(())

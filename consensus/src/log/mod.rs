@@ -2,6 +2,9 @@
 //!
 //! Raft reads terms and entries very often, so the newest ones are in memory ([`cache`]). [`opening`] checks a log
 //! before raft uses it, because raft panics on an invalid log. A replica writes some entries later ([`deferred`]).
+//!
+//! A change is first *staged* in memory, and `commit` then writes all staged changes with one fdatasync. That is unrelated to raft's commit
+//! index.
 
 mod cache;
 #[cfg(test)]
@@ -121,7 +124,8 @@ impl Log {
             return self.tick_deferred();
         }
 
-        let is_idle = std::mem::replace(&mut self.last_at_tick, self.last) == self.last;
+        let is_idle = self.last_at_tick == self.last;
+        self.last_at_tick = self.last;
         self.idle_ticks = if is_idle { self.idle_ticks.saturating_add(1) } else { 0 };
         if self.idle_ticks < COMMIT_TICKS || self.hard_state.commit == self.written_commit {
             return Ok(());
@@ -318,10 +322,12 @@ impl Storage for Log {
             let metadata = snapshot.get_metadata();
             metadata.index >= request_index && has_member(metadata.get_conf_state(), to)
         };
-        self.snapshot.as_ref().filter(is_usable).cloned().ok_or_else(|| {
-            self.requested_snapshot.set(Some(request_index));
-            StorageError::SnapshotTemporarilyUnavailable.into()
-        })
+        if let Some(snapshot) = self.snapshot.as_ref().filter(is_usable) {
+            return Ok(snapshot.clone());
+        }
+
+        self.requested_snapshot.set(Some(request_index));
+        Err(StorageError::SnapshotTemporarilyUnavailable.into())
     }
 }
 

@@ -54,7 +54,9 @@ impl Log {
                 bootstrap(&mut wal, config, initial_voters, index)?;
             }
             Some(member) if member.index == config.node_id => {
-                if member.term != config.cluster && member.term != 0 && config.cluster != 0 {
+                let stored_cluster = member.term;
+                let are_both_known = stored_cluster != 0 && config.cluster != 0;
+                if are_both_known && stored_cluster != config.cluster {
                     return Err(StartError::WrongCluster { dir });
                 }
             }
@@ -103,8 +105,8 @@ impl Log {
         }
 
         // The commit index on disk can be old. All applied entries were committed.
-        let known = applied.max(self.conf.index).max(self.compacted.index);
-        self.hard_state.commit = commit.max(known.min(last));
+        let known_committed = applied.max(self.conf.index).max(self.compacted.index);
+        self.hard_state.commit = commit.max(known_committed.min(last));
         self.check_entries(applied + 1)
     }
 

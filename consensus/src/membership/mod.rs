@@ -95,7 +95,8 @@ impl Membership {
     /// Another configuration is in force. A replica has no peers, because it only follows one member.
     pub(crate) fn set_members(&mut self, conf: &ConfState) {
         let own_id = self.config.node_id;
-        let peers = members(conf).filter(|id| *id != own_id && has_member(conf, own_id));
+        let is_in_group = has_member(conf, own_id);
+        let peers = members(conf).filter(|id| is_in_group && *id != own_id);
         self.peers.set_members(&peers.collect());
         self.demoted_in_log.retain(|id| conf.learners.contains(id));
     }
@@ -223,7 +224,8 @@ impl Membership {
         let is_reachable =
             |(id, peer): &(u64, &PeerActivity)| peer.last_contact_ticks <= REACHABLE_TICKS || is_sending(*id);
         let last_entries = self.peers.iter().filter(is_reachable).map(last_entry);
-        last_entries.filter(|last| last + 1 >= node.log().first()).min()
+        let needs_no_snapshot = |last: &u64| last + 1 >= node.log().first();
+        last_entries.filter(needs_no_snapshot).min()
     }
 
     /// The cluster as this leader sees it.

@@ -89,6 +89,7 @@ impl Requests {
         let mut due = Vec::new();
         for waiting in &mut self.waiting {
             match waiting.state {
+                // A request is due when its pause has ended, or when the leader has changed since it was sent.
                 State::Idle { pause: 0, .. } => {}
                 State::Sent(earlier) if earlier != leader => waiting.unanswered = true,
                 _ => continue,
@@ -140,12 +141,14 @@ impl Requests {
                 *pause = pause.saturating_sub(1);
             }
             if waiting.ticks_left == 0 && !matches!(waiting.state, State::Finished(_)) {
-                waiting.state = State::Finished(Err(match &waiting.state {
+                // The request has certainly had no effect only if every leader that received it has refused it.
+                let error = match &waiting.state {
                     State::Idle { refused, .. } if !waiting.unanswered => {
                         refused.clone().unwrap_or(ChangeError::NoLeader)
                     }
                     _ => ChangeError::Uncertain,
-                }));
+                };
+                waiting.state = State::Finished(Err(error));
             }
         }
     }

@@ -92,6 +92,7 @@ impl ClusterView {
 pub(crate) fn decide(view: &ClusterView, change: MemberChange) -> Result<Decision, Refusal> {
     let steps = steps(view, change)?;
 
+    // The voters after the change. In raft's terms, `AddNode` makes a voter, and `AddLearnerNode` also demotes one.
     let mut voters = view.voters.clone();
     for (kind, id) in &steps {
         match kind {

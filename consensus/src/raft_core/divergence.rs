@@ -108,9 +108,11 @@ impl Divergence {
             return None;
         }
 
-        let equal = ids().filter(|id| is_equal(id) == Some(true)).count() + usize::from(votes);
+        // A member that votes counts itself among those that agree with it.
+        let agreeing = ids().filter(|id| is_equal(id) == Some(true)).count() + usize::from(votes);
         let leader_differs = leader.is_some_and(|leader| different.contains(&leader));
-        if different.len() < equal || (different.len() == equal && !leader_differs) {
+        let is_outvoted = different.len() > agreeing || (different.len() == agreeing && leader_differs);
+        if !is_outvoted {
             return None;
         }
 

@@ -3,6 +3,8 @@
 //! The driver passes inputs and ticks to it and then calls [`RaftCore::process_ready`]; tests do the same. It has no clock and starts no
 //! thread.
 //!
+//! A *replica* is a node outside of the raft group. Its *source* is the member from which it gets the committed entries.
+//!
 //! - [`ready`] does the work that raft asks for, in the only safe order.
 //! - [`proposals`] and [`reads`] store the waiting callers.
 //! - [`checkpoints`] decides when the state is exported and the log is compacted.
@@ -102,7 +104,8 @@ impl<M: StateMachine> RaftCore<M> {
         if log.has_lost_deferred(machine.applied_index())? {
             // The log is about to begin after the state, and then cannot repair it. So make the state durable and export it first.
             machine.checkpoint();
-            if let Err(error) = machine.export()() {
+            let run_export = machine.export();
+            if let Err(error) = run_export() {
                 tracing::warn!(
                     error,
                     "cannot export the state; if it is damaged, this node needs a new copy"
@@ -370,13 +373,15 @@ impl<M: StateMachine> RaftCore<M> {
 
         let durable = self.machine.log_may_be_compacted_to().min(self.machine.applied_index());
         let slowest = self.membership.slowest_reachable(&self.node, |id| self.snapshots.is_sending(id));
-        let index = self.checkpoints.compact_index(durable, slowest, self.node.log().size().1);
+        let (_, log_bytes) = self.node.log().size();
+        let index = self.checkpoints.compact_index(durable, slowest, log_bytes);
         self.node.log_mut().compact_to(index)
     }
 
     /// Called repeatedly before this member stops. Returns true while another leader may still take over.
     pub(crate) fn transfer_before_stop(&mut self) -> bool {
-        self.membership.transfer_before_stop(&mut self.node, !self.proposals.is_empty())
+        let has_callers = !self.proposals.is_empty();
+        self.membership.transfer_before_stop(&mut self.node, has_callers)
     }
 
     /// Answers all callers, because this member stops.
@@ -391,6 +396,7 @@ impl<M: StateMachine> RaftCore<M> {
         let peers = &self.membership.peers;
 
         status.quorum_contact = peers.quorum_contact(status.node_id, &status.voters);
+        // A joint configuration needs a majority of the old voters too, so the older of both contacts counts.
         if !status.outgoing_voters.is_empty() && !status.is_replica {
             let outgoing = peers.quorum_contact(status.node_id, &status.outgoing_voters);
             status.quorum_contact = status.quorum_contact.max(outgoing);

@@ -106,6 +106,8 @@ impl Reads {
         self.confirmed.iter_mut().for_each(|confirmed| confirmed.ticks += 1);
         // A member that was partitioned or removed after the confirmation may never receive the entry.
         self.answer_confirmed(|confirmed| confirmed.ticks > APPLY_TICKS_MAX, Err(ReadError::NoLeader));
+
+        // Repeat the open request if it has no answer in time, or fail its reads after the last attempt.
         let request = self.request.as_mut()?;
         request.ticks += 1;
         if request.ticks < RETRY_TICKS {
@@ -160,7 +162,8 @@ impl Reads {
             }
             self.confirmed.push_back(Confirmed { index, waiters: request.waiters, ticks: 0 });
         } else if let Some(request) = &mut self.request {
-            // On a slow link, a single attempt has no answer in time, and neither has any later request.
+            // The answer is for a request that has ended, so the link is slow. The open request gets all its attempts again,
+            // because a single attempt would time out too.
             request.attempts = 1;
         }
         None
@@ -179,6 +182,7 @@ impl Reads {
         self.answer(waiters, Err(ReadError::Stopped));
     }
 
+    /// Answers the confirmed reads at the front of the queue, as long as they are due.
     fn answer_confirmed(&mut self, is_due: impl Fn(&Confirmed) -> bool, result: Result<u64, ReadError>) {
         while self.confirmed.front().is_some_and(&is_due)
             && let Some(Confirmed { waiters, .. }) = self.confirmed.pop_front()

@@ -68,7 +68,8 @@ impl<M: StateMachine> RaftCore<M> {
     /// A restore must come first, because it replaces the state. A conf change must wait, because raft accepts it
     /// only at the end of a Ready.
     fn apply_durable(&mut self, ready: &Ready, committed: &mut Vec<Entry>) -> Result<bool, WalError> {
-        if ready.snapshot().get_metadata().index != 0 {
+        let has_snapshot = ready.snapshot().get_metadata().index != 0;
+        if has_snapshot {
             return Ok(false);
         }
         let commands = committed.iter().take_while(|entry| is_command(entry)).count();
@@ -176,6 +177,7 @@ impl<M: StateMachine> RaftCore<M> {
                     let applied = self.node.apply_conf_change(change)?;
                     self.membership.change_applied(&change.context, applied);
                     self.members_changed();
+                    // An empty command advances the applied index of the state past this entry.
                     self.machine.apply(&[(change.index, b"")]);
                 }
                 commands => self.apply_commands(commands),
@@ -206,7 +208,9 @@ impl<M: StateMachine> RaftCore<M> {
         if self.membership.set_leader(leader) {
             self.proposals.leader_changed(leader);
             self.leader_check = LeaderCheck::Due;
-            if let Some(context) = leader.and_then(|_| self.reads.leader_changed()) {
+            if leader.is_some()
+                && let Some(context) = self.reads.leader_changed()
+            {
                 self.node.read_index(context);
             }
         }

@@ -47,7 +47,7 @@ impl<M: StateMachine> RaftCore<M> {
         let mut latest: Option<(u64, ReplicaUpdate)> = None;
         for (commit, waiter) in std::mem::take(&mut self.update_requests) {
             let update = match latest {
-                Some((same, update)) if same == commit => update,
+                Some((latest_commit, update)) if latest_commit == commit => update,
                 _ => self.update_after(commit)?,
             };
             latest = Some((commit, update.clone()));
@@ -76,7 +76,8 @@ impl<M: StateMachine> RaftCore<M> {
     fn append_after(&self, commit: u64, applied: u64) -> Result<(u64, Payload), WalError> {
         let log = self.node.log();
         let unreadable = |error: raft::Error| log.unreadable(error);
-        let context = GetEntriesContext::empty(false);
+        let can_async = false;
+        let context = GetEntriesContext::empty(can_async);
         let entries = log.entries(commit + 1, applied + 1, UPDATE_BYTES_MAX, context).map_err(unreadable)?;
         let last = commit + entries.len() as u64;
         let message = Message {
@@ -94,7 +95,8 @@ impl<M: StateMachine> RaftCore<M> {
     /// Returns a snapshot, with the index of its last entry. Replicas that need one at about the same time get the same.
     fn snapshot_update(&mut self) -> Result<Option<(u64, Payload)>, WalError> {
         if self.node.log().offered_snapshot().is_none() {
-            self.offer_snapshot(0)?;
+            let any_index = 0;
+            self.offer_snapshot(any_index)?;
         }
         let Some(snapshot) = self.node.log().offered_snapshot().cloned() else { return Ok(None) };
         let last = snapshot.get_metadata().index;
@@ -145,6 +147,7 @@ impl<M: StateMachine> RaftCore<M> {
     /// Answers the reads of replicas whose index is known now.
     pub(super) fn answer_replica_reads(&mut self) {
         let term = self.node.term();
+        // Only the reads that still wait stay in the list.
         self.replica_reads.0.retain_mut(|read| match read.index.try_recv() {
             Err(TryRecvError::Empty) => true,
             Ok(Ok(index)) => {

@@ -77,11 +77,15 @@ pub(crate) fn conflict_with_committed<S: Storage>(raft: &Raft<S>, message: &Mess
 
     let log = &raft.raft_log;
     let entries = message.entries.iter().map(|entry| (entry.index, entry.term));
-    let committed = [(message.index, message.log_term)].into_iter().chain(entries);
-    committed.take_while(|(index, _)| *index <= log.committed).find_map(|(index, term)| {
+    // The index and the term of the entry that precedes the append, and then those of its own entries.
+    let positions = [(message.index, message.log_term)].into_iter().chain(entries);
+    positions.take_while(|(index, _)| *index <= log.committed).find_map(|(index, term)| {
         // The term of a compacted entry is not known, which raft reports as 0.
-        let own = log.term(index).ok().filter(|own| *own != 0 && term != 0 && *own != term)?;
-        Some(format!("it has committed entry {index} in term {own}, but its leader has one of term {term}"))
+        let own = log.term(index).ok()?;
+        let is_conflict = own != 0 && term != 0 && own != term;
+        is_conflict.then(|| {
+            format!("it has committed entry {index} in term {own}, but its leader has one of term {term}")
+        })
     })
 }
 

@@ -10,6 +10,9 @@
 //!   itself to the one that raft sees.
 //!
 //! [`message_filter`] rejects messages on which raft would panic, and [`append_merge`] merges appends before they are sent.
+//!
+//! A *replica* is a node outside of the raft group. Its *source* is the member that sends it the committed entries, in messages that name
+//! no sender.
 
 pub(crate) mod append_merge;
 pub(crate) mod logger;
@@ -109,19 +112,20 @@ impl RaftNode {
     /// Handles a message from another member. The file of a snapshot must have been received. If the message proves that
     /// this member or its leader has lost entries, returns a description of the loss.
     pub(crate) fn step(&mut self, mut message: Message) -> Option<String> {
-        if message.from == INVALID_ID && self.is_in_group() {
-            // From the source of this node, which was a replica until now. The leader itself sends the entries.
+        let is_from_source = message.from == INVALID_ID;
+        if is_from_source && self.is_in_group() {
+            // This node has left the role of a replica, so the leader itself sends the entries.
             return None;
         }
-        if message.from == INVALID_ID {
-            // From the source of this replica. It contains only committed entries, which are valid in every later term.
+        if is_from_source {
+            // The message contains only committed entries, which are valid in every later term.
             message.term = message.term.max(self.term());
         }
 
         if let Some(conflict) = message_filter::conflict_with_committed(&self.raw.raft, &message) {
             return Some(conflict);
         }
-        if message.from == INVALID_ID {
+        if is_from_source {
             self.remove_committed(&mut message);
         }
         match message_filter::reject(&self.raw.raft, &message) {
@@ -248,14 +252,14 @@ impl RaftNode {
             // nothing.
             self.raw.raft.bcast_append();
         }
-        let own_id = self.config.node_id;
 
-        let is_outside = !has_member(self.log().conf_state(), own_id)
-            && !change.as_ref().is_ok_and(|change| adds(change, own_id));
+        let own_id = self.config.node_id;
+        let is_added = change.as_ref().is_ok_and(|change| adds(change, own_id));
+        let stays_replica = !has_member(self.log().conf_state(), own_id) && !is_added;
         match change.and_then(|change| self.raw.apply_conf_change(&change)) {
             Ok(mut conf_state) => {
-                if is_outside {
-                    // Raft's configuration has it since the last snapshot, see `step`.
+                if stays_replica {
+                    // `step` has added this replica to raft's configuration with the last snapshot. It must not be stored as a learner.
                     conf_state.mut_learners().retain(|id| *id != own_id);
                 }
                 self.log_mut().set_conf_state(entry.index, conf_state)?;
@@ -309,7 +313,8 @@ impl RaftNode {
 
     /// The member that this replica follows.
     pub(crate) fn source(&self) -> Option<u64> {
-        self.source.as_ref().filter(|_| !self.is_in_group()).map(|source| source.id)
+        let source = self.source.as_ref()?;
+        if self.is_in_group() { None } else { Some(source.id) }
     }
 
     /// The source reports the leader that it knows. If that is this node, which has left the group since, the source does not
@@ -441,7 +446,7 @@ impl RaftNode {
     }
 
     fn progress(&self, member: u64) -> Option<&Progress> {
-        self.raw.raft.prs().get(member).filter(|_| self.is_leader())
+        if self.is_leader() { self.raw.raft.prs().get(member) } else { None }
     }
 
     /// Whether a joint configuration is in force, in which two sets of voters must agree.

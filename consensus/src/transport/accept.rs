@@ -1,7 +1,7 @@
 //! Accepts connections on the peer port, and identifies the member that opened each of them.
 //!
 //! A client counts as a member when TLS, its certificate and its hello agree. Until then its connection is pending, and
-//! the number of pending connections is limited: see `pending`.
+//! the number of pending connections is limited: see `pending`. The *hello* is the first frame, in which each side identifies itself.
 
 use std::{
     io,
@@ -122,8 +122,10 @@ async fn handshake(shared: &Shared, client: Client, remote: SocketAddr) -> Optio
         }
     };
 
-    let seen = Sockets::new(remote, stream.get_ref().0.local_addr().ok()?);
-    let certificates = stream.get_ref().1.peer_certificates();
+    // Identify the client by its certificate.
+    let (tcp, tls) = stream.get_ref();
+    let seen = Sockets::new(remote, tcp.local_addr().ok()?);
+    let certificates = tls.peer_certificates();
     let sender = ClusterMember::of_certificates(certificates);
     let restriction = if certificate::is_restricted(certificates) {
         Restriction::Certificate
@@ -141,8 +143,8 @@ async fn handshake(shared: &Shared, client: Client, remote: SocketAddr) -> Optio
             if purpose != Purpose::Probe {
                 // At the API port, the address may be that of a load balancer. It counts as the peer's own if the peer sees the same
                 // connection. A restricted node could lie about that, and so claim the address of the load balancer.
-                let is_own = is_at_peer_port
-                    || (!is_restricted && sockets.is_some_and(|sent| sent.is_same_connection(seen)));
+                let sees_same_connection = sockets.is_some_and(|sent| sent.is_same_connection(seen));
+                let is_own = is_at_peer_port || (!is_restricted && sees_same_connection);
                 let source = if is_own { Source::Own(source) } else { Source::Relay(source) };
                 peer.update(|connections| connections.source = Some((source, Instant::now())));
             }

@@ -159,6 +159,7 @@ pub(crate) async fn connect_entry(
     None
 }
 
+/// Runs TCP, TLS and the hellos at the entry. Only the certificate of the server tells which member has answered.
 async fn entry_handshake(
     shared: &Shared,
     entry: &dyn Entry,
@@ -203,6 +204,7 @@ pub(crate) async fn reaches_any(shared: &Shared, members: &[u64]) -> bool {
     !attempts.is_empty() && select_ok(attempts).await.is_ok()
 }
 
+/// Like `note_cause`, and also reacts to a rejection by the peer.
 async fn note_failure(shared: &Shared, peer: &Peer, error: &HandshakeError) {
     note_cause(shared, error);
     if let HandshakeError::RejectedByPeer(rejection) = error {
@@ -285,7 +287,9 @@ async fn exchange_hellos(
         return Err(HandshakeError::RejectedByPeer(Rejection::read(&answer.body)));
     }
     let hello = Hello::read(&answer, oldest).map_err(|_| HandshakeError::NotPeer)?;
-    if hello.from != member || hello.to != shared.options.member || hello.cluster != shared.options.cluster {
+    let is_expected =
+        hello.from == member && hello.to == shared.options.member && hello.cluster == shared.options.cluster;
+    if !is_expected {
         return Err(HandshakeError::NotPeer);
     }
 

@@ -155,6 +155,7 @@ impl FrameReader {
     /// The next frame that is not a keepalive, with a body of at most `limit` bytes.
     pub(crate) async fn frame(&mut self, limit: usize) -> Result<Frame, ConnectionError> {
         loop {
+            // The frames from a compressed one come first. They must be complete, and not compressed again.
             if !self.decompressed.is_empty() {
                 match frame::split(&mut self.decompressed, limit)? {
                     Split::Frame(frame) if frame.kind == Kind::KeepAlive => continue,
@@ -162,6 +163,7 @@ impl FrameReader {
                     Split::Frame(_) | Split::Missing(_) => return Err(FrameError::Compression.into()),
                 }
             }
+
             let missing = match frame::split(&mut self.buffer, limit)? {
                 Split::Frame(frame) if frame.kind == Kind::KeepAlive => continue,
                 Split::Frame(frame) if frame.kind == Kind::Compressed && self.decompresses => {
@@ -171,6 +173,8 @@ impl FrameReader {
                 Split::Frame(frame) => return Ok(frame),
                 Split::Missing(missing) => missing,
             };
+
+            // The buffer has no complete frame, so read more bytes.
             if self.buffer.is_empty() && self.buffer.capacity() > self.kept_max {
                 self.buffer = BytesMut::new();
             }
@@ -236,6 +240,7 @@ impl FrameWriter {
             compress(&mut self.out, self.ready);
         }
         self.ready = self.out.len();
+
         while self.written < self.out.len() {
             let writing = self.half.write(&self.out[self.written..]);
             let written =
@@ -246,6 +251,7 @@ impl FrameWriter {
             self.written += written;
         }
         timeout(WRITE_TIMEOUT, self.half.flush()).await.map_err(|_| ConnectionError::WriteTimeout)??;
+
         let written = std::mem::take(&mut self.written);
         self.out.clear();
         self.ready = 0;

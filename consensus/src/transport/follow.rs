@@ -120,14 +120,16 @@ async fn connect_any(shared: &Shared, members: &[u64]) -> Option<(Arc<Peer>, Est
         && (entry.has_proxy() || (shared.may_need_entry() && !reaches_any(shared, members).await))
     {
         let connected = connect_entry(shared, entry, purpose).await;
-        if connected.is_some()
-            || (*lock(&shared.way) == Some(Way::Entry) && !reaches_any(shared, members).await)
-        {
+        if connected.is_some() {
             return connected;
+        }
+        // A replica that has last used its entry tries the peer ports only if one of them is reachable.
+        if *lock(&shared.way) == Some(Way::Entry) && !reaches_any(shared, members).await {
+            return None;
         }
     }
 
-    let superseded = shared.suspects_copy.subscribe();
+    let copy_suspicion = shared.suspects_copy.subscribe();
     for peer in members.iter().filter_map(|member| shared.peers.get_or_add(*member)) {
         if let Ok(established) = connect(shared, &peer, purpose).await {
             return Some((peer, established));
@@ -135,7 +137,7 @@ async fn connect_any(shared: &Shared, members: &[u64]) -> Option<(Arc<Peer>, Est
 
         // This process was rejected as a copy. It must not try another member, which would accept it because it does not know the real
         // host.
-        if superseded.has_changed().unwrap_or_default() {
+        if copy_suspicion.has_changed().unwrap_or_default() {
             return None;
         }
     }
@@ -159,6 +161,7 @@ fn candidates(shared: &Shared, leaderless: Option<u64>) -> Vec<u64> {
             true => id ^ shared.options.member,
             false => getrandom::u64().unwrap_or_default(),
         };
+        // `false` sorts first.
         (!members.contains(id), leaderless == Some(*id), !same_site.contains(id), order)
     });
 
@@ -284,7 +287,12 @@ async fn reachable_peer_port(shared: &Shared, followed: &Peer) {
 /// Returns when a copy of this replica is suspected, and the member at which both must meet is not the followed one.
 async fn copy_elsewhere(shared: &Shared, followed: u64) {
     let mut suspected = shared.suspects_copy.subscribe();
-    while suspected.changed().await.is_ok() && candidates(shared, None).first() == Some(&followed) {}
+    while suspected.changed().await.is_ok() {
+        let meeting_member = candidates(shared, None).first().copied();
+        if meeting_member != Some(followed) {
+            return;
+        }
+    }
 }
 
 /// Passes to raft what the member sends.

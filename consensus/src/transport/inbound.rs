@@ -79,6 +79,7 @@ pub(crate) async fn serve(shared: &Shared, inbound: InboundConnection) {
         }
     };
 
+    // The first of these events ends the connection. For some of them, the client is told the reason.
     let rejection = tokio::select! {
         () = receiving => None,
         Ok(_) = removed.wait_for(|removed| removed.contains(&peer.member)) => Some(Rejection::Removed),
@@ -107,6 +108,7 @@ pub(crate) async fn serve(shared: &Shared, inbound: InboundConnection) {
         lock(&shared.accepted).remove(peer.member);
     }
     update_status(shared, &peer);
+    // An empty report tells the leader that the replica has left this member.
     if matches!(purpose, Purpose::Follow { .. }) && !peer.connections().follows {
         shared.report_of_replica(NodeReport { node: peer.member, report: None });
     }
@@ -122,7 +124,7 @@ pub(crate) fn check_role(
     let is_outside = is_restricted || (roles.knows_members && !roles.group.contains(&member));
     match purpose {
         Purpose::Raft | Purpose::Snapshot if is_outside => Err(Rejection::NotInGroup),
-        // Two replicas that follow each other would receive nothing.
+        // A replica has nothing to pass on if it follows nobody, or follows the very node that asks.
         Purpose::Follow { .. } if roles.is_replica && roles.source.is_none_or(|source| source == member) => {
             Err(Rejection::Replica)
         }

@@ -88,10 +88,10 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>) {
         learned.mark_unchanged();
         tls.mark_unchanged();
 
-        let attempt = attempt(&shared, &peer).await;
+        let outcome = attempt(&shared, &peer).await;
 
-        let is_rejected = matches!(attempt, Attempt::Rejected);
-        let wait = match attempt {
+        let is_rejected = matches!(outcome, Attempt::Rejected);
+        let wait = match outcome {
             Attempt::Succeeded => {
                 backoff.reset();
                 RETRY_MIN
@@ -110,8 +110,9 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>) {
             Attempt::Paused => continue,
             Attempt::Stopping => return,
         };
-        sleep(wait.min(RETRY_MIN)).await;
 
+        // Nothing shortens the first `RETRY_MIN` of the wait. The rest ends early if something changes that can make an attempt succeed.
+        sleep(wait.min(RETRY_MIN)).await;
         let pause = async {
             sleep(wait.saturating_sub(RETRY_MIN)).await;
             if is_rejected {
@@ -248,6 +249,8 @@ pub(crate) async fn write_queued(shared: &Shared, peer: &Peer, writer: &mut Fram
         if peer.has_queued() {
             continue;
         }
+
+        // The queue is empty: end a connection that is too old, or wait for more to send.
         if Instant::now() >= expiry {
             writer.close().await;
             return Ended::Outdated;

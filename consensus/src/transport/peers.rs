@@ -2,6 +2,8 @@
 //!
 //! Raft's thread calls [`Peers::send`] and must not wait, so each lock is held for a short change only. If a queue is
 //! full, messages are dropped. Raft repeats its own messages, and the sender of a lost request gets an error at once.
+//!
+//! An *incarnation* is the random number by which a process identifies itself in its *hello*, the first frame of a connection.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -194,23 +196,25 @@ impl Peer {
     /// Decides whether the process that has sent a hello counts as this member. `is_replica` is the role of this node.
     pub(crate) fn admit(&self, hello: &Hello, address: &str, is_replica: bool) -> Admission {
         let PeerConnections { inbound, follows, .. } = self.connections();
-        let contact = match self.is_connected() {
-            is_connected if inbound || (is_connected && !is_replica) => Contact::Recent,
-            is_connected if follows || is_connected => Contact::Idle,
-            _ => Contact::None,
+        let is_connected = self.is_connected();
+        let contact = if inbound || (is_connected && !is_replica) {
+            Contact::Recent
+        } else if follows || is_connected {
+            Contact::Idle
+        } else {
+            Contact::None
         };
 
         let mut process = lock(&self.process);
-        let admission = process.get_or_insert_with(|| Process::new(hello, address)).admit(
-            Process::new(hello, address),
-            contact,
-            hello.purpose == Purpose::Probe,
-        );
+        let known = process.get_or_insert_with(|| Process::new(hello, address));
+        let is_probe = hello.purpose == Purpose::Probe;
+        let admission = known.admit(Process::new(hello, address), contact, is_probe);
         if matches!(admission, Admission::Accepted | Admission::ReplacesCopy(_)) {
             *lock(&self.clock) = Some((hello.now_ms, Instant::now()));
             if hello.has_moved {
                 self.update(|connections| connections.moved_to.clone_from(&hello.advertise));
             }
+            // Only another incarnation wakes the callers of `replaced`.
             self.incarnation
                 .send_if_modified(|before| std::mem::replace(before, hello.incarnation) != hello.incarnation);
         }

@@ -108,8 +108,8 @@ impl Shared {
 
         // An empty report says that a replica has left the member `from`. It is outdated if the node is connected elsewhere.
         let is_outdated = {
-            let mut senders = lock(&self.report_senders);
-            let senders = senders.entry(node).or_default();
+            let mut senders_by_node = lock(&self.report_senders);
+            let senders = senders_by_node.entry(node).or_default();
             match report.report {
                 Some(_) => senders.insert(from),
                 None => senders.remove(&from),
@@ -122,6 +122,8 @@ impl Shared {
 
             report.report.is_none() && !senders.is_empty()
         };
+
+        // Pass the report to the application. A dropped report is not confirmed, so the member sends it again.
         if !is_outdated && self.options.reports.try_send(report).is_err() {
             return tracing::debug!("too many reports wait: the report of {node:016x} is dropped");
         }

@@ -95,7 +95,7 @@ async fn receive(
             IncomingPayload::Answer(answer) if answer.node == peer.member => {
                 shared.questions.pass_answer(answer);
             }
-            payload if !is_for_replicas(&payload) => {
+            payload if !may_come_from_replica(&payload) => {
                 tracing::debug!(
                     "replica {:016x} sent what only a member of the raft group may send",
                     peer.member
@@ -114,7 +114,7 @@ async fn receive(
 
 /// Whether a replica may send this to raft. All other messages would change the log or the leader of a member. A node that has just
 /// entered the raft group answers the leader on this connection.
-fn is_for_replicas(payload: &IncomingPayload) -> bool {
+fn may_come_from_replica(payload: &IncomingPayload) -> bool {
     use MessageType::{MsgAppendResponse, MsgHeartbeatResponse, MsgReadIndex};
     match payload {
         IncomingPayload::Message(message) => {
@@ -150,12 +150,14 @@ async fn send(
     let mut updates = Updates { shared, peer, writer, reported, commit, group: None, keepalive };
     let replicas = Counted::new(&shared.raft.replicas);
 
+    // `is_outdated` means that the replica may lack something. Its update waits until `next_update`, but answers are sent at once.
     let mut next_update = Instant::now();
     let mut is_outdated = true;
     let mut answers = Vec::new();
     loop {
         if is_outdated && Instant::now() >= next_update {
-            is_outdated = !updates.send_missing().await?;
+            let has_everything = updates.send_missing().await?;
+            is_outdated = !has_everything;
             let pause = PAUSE_PER_REPLICA * replicas.0.load(Ordering::Relaxed);
             next_update = Instant::now() + if is_outdated { pause.max(BUSY_PAUSE) } else { pause };
         }

@@ -1,5 +1,8 @@
 //! The settings and the state that all tasks of the transport share, and the steps that both sides of a connection need: building and
 //! handling a hello, finding the addresses of a member, and passing payloads to raft.
+//!
+//! The *hello* is the first frame of each side, in which it identifies itself. A *copy* is a second process with the same member id, as
+//! after a disk was cloned.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -242,10 +245,12 @@ impl Shared {
     /// A peer has rejected a connection. Some reasons change the role of this node.
     pub(crate) async fn rejected(&self, by: u64, rejection: &Rejection) {
         match rejection {
-            Rejection::Removed
-                if self.removal_reported.send_if_modified(|reported| !std::mem::replace(reported, true)) =>
-            {
-                tracing::warn!("member {by:016x} reports that this member was removed from the cluster");
+            Rejection::Removed => {
+                let is_first_report =
+                    self.removal_reported.send_if_modified(|reported| !std::mem::replace(reported, true));
+                if is_first_report {
+                    tracing::warn!("member {by:016x} reports that this member was removed from the cluster");
+                }
             }
             Rejection::Superseded => {
                 self.incidents.add(Incident::Superseded);

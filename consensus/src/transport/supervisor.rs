@@ -114,21 +114,24 @@ impl TransportStatus {
 
     /// Adds an incident that the caller has noticed.
     pub fn add_incident(&self, incident: Incident) {
-        self.shared.iter().for_each(|shared| shared.incidents.add(incident.clone()));
+        if let Some(shared) = &self.shared {
+            shared.incidents.add(incident);
+        }
     }
 
     /// A second process may run as this member. If it is a replica, both go to the same member, which rejects the copy.
     pub fn suspect_copy(&self) {
-        self.shared.iter().for_each(|shared| shared.suspects_copy.send_modify(|suspects| *suspects = true));
+        if let Some(shared) = &self.shared {
+            shared.suspects_copy.send_modify(|suspects| *suspects = true);
+        }
     }
 
     /// Adds an address at which a member may be found.
     pub fn add_address(&self, member: u64, address: String) {
-        let Some(shared) =
-            self.shared.as_ref().filter(|shared| !shared.addresses_of(member).contains(&address))
-        else {
+        let Some(shared) = &self.shared else { return };
+        if shared.addresses_of(member).contains(&address) {
             return;
-        };
+        }
         shared.options.learned.send_modify(|learned| drop(learned.insert(member, vec![address])));
     }
 
@@ -240,8 +243,8 @@ fn connected_members(shared: &Shared) -> BTreeSet<u64> {
     let known = shared.raft.roles.borrow().group.clone();
     let accepted = lock(&shared.accepted);
     let is_member = |id: &u64| {
-        let is_new = |age| known.is_empty() || known.contains(id) || age < CHANGE_TIMEOUT;
-        accepted.raft_age(*id).is_some_and(is_new)
+        let counts_at_age = |age| known.is_empty() || known.contains(id) || age < CHANGE_TIMEOUT;
+        accepted.raft_age(*id).is_some_and(counts_at_age)
     };
     shared.peers.all().iter().map(|peer| peer.member).filter(is_member).collect()
 }

@@ -111,6 +111,7 @@ impl Wal {
 
     /// Makes the names of files and directories durable. Otherwise a power failure can lose a synced file.
     fn sync_directories(&self) -> std::io::Result<()> {
+        // The directory of the log, and the two above it.
         let mut directories = self.dir.ancestors().take(3).filter(|dir| !dir.as_os_str().is_empty());
         directories.try_for_each(|dir| File::open(dir)?.sync_all())
     }
@@ -179,9 +180,10 @@ impl Wal {
 
     /// Writes all staged changes and makes them durable. After an error the member must stop.
     pub(crate) fn commit(&mut self) -> Result<(), WalError> {
+        let sync = true;
         let (engine, staged) = (&self.engine, &mut self.staged);
         // raft-engine panics if fdatasync fails.
-        match catch_unwind(AssertUnwindSafe(|| engine.write(staged, true))) {
+        match catch_unwind(AssertUnwindSafe(|| engine.write(staged, sync))) {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(error)) => Err(self.unwritable(error)),
             Err(panic) => Err(self.unwritable(panics::message(&*panic))),

@@ -184,8 +184,10 @@ fn spawn_writer(
             found if found == index => Ok(()),
             found => Err(format!("it contains the state of entry {found}, not {index}")),
         });
-        if let Err(Ok(file)) = done.send(checked.and_then(|()| part.complete())) {
-            // The connection ended during the check.
+        let completed = checked.and_then(|()| part.complete());
+
+        // `send` returns its value if the connection has ended during the check. Nobody else would remove the file then.
+        if let Err(Ok(file)) = done.send(completed) {
             let _ = fs::remove_file(file);
         }
     };

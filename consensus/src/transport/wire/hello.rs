@@ -134,9 +134,13 @@ impl Hello {
         if frame.kind != Kind::Hello || prelude.magic != MAGIC {
             return Err(HelloError::NotHello);
         }
-        if prelude.protocol.min(PROTOCOL) < prelude.oldest.max(oldest) {
+
+        let newest_of_both = prelude.protocol.min(PROTOCOL);
+        let required = prelude.oldest.max(oldest);
+        if newest_of_both < required {
             return Err(HelloError::Protocol);
         }
+
         let rest = [frame.body.get(length..).unwrap_or_default(), &MISSING_FIELDS].concat();
         let (mut hello, _): (Hello, usize) = bincode::decode_from_slice(&rest, BINCODE).map_err(not_hello)?;
         hello.advertise.retain(|address| is_address(address));

@@ -98,12 +98,12 @@ pub(crate) fn split_append(mut message: Message) -> Vec<Message> {
     let mut appends = Vec::new();
     let (mut entries, mut bytes) = (Vec::new(), 0);
     for entry in message.take_entries().into_vec() {
-        let entry_bytes = entry_bytes(&entry);
-        if !entries.is_empty() && bytes + entry_bytes > APPEND_BYTES_MAX {
+        let size = entry_bytes(&entry);
+        if !entries.is_empty() && bytes + size > APPEND_BYTES_MAX {
             appends.push(next_append(&mut message, std::mem::take(&mut entries)));
             bytes = 0;
         }
-        bytes += entry_bytes;
+        bytes += size;
         entries.push(entry);
     }
     appends.push(next_append(&mut message, entries));

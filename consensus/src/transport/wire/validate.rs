@@ -60,7 +60,9 @@ pub(crate) fn check(message: &Message) -> Result<(), MessageError> {
 
     // Raft takes a message without a term for a local one. Only a read index request has no term, and raft panics
     // when it forwards one that has.
-    if (message.term == 0) != (message.msg_type == MessageType::MsgReadIndex) {
+    let has_term = message.term != 0;
+    let needs_term = message.msg_type != MessageType::MsgReadIndex;
+    if has_term != needs_term {
         return Err(MessageError::Term(message.term));
     }
     if message.context.len() > CONTEXT_BYTES_MAX {
@@ -116,7 +118,7 @@ pub(crate) fn check_snapshot(snapshot: &Snapshot, message_term: u64) -> Result<(
 /// outgoing voter that becomes a learner next.
 fn is_configuration(conf: &ConfState) -> bool {
     let lists = [&conf.voters, &conf.learners, &conf.voters_outgoing, &conf.learners_next];
-    let is_valid = |list: &&Vec<u64>| {
+    let has_distinct_nonzero_ids = |list: &&Vec<u64>| {
         let mut sorted = (*list).clone();
         sorted.sort_unstable();
         sorted.first() != Some(&0) && sorted.windows(2).all(|pair| pair[0] != pair[1])
@@ -124,7 +126,7 @@ fn is_configuration(conf: &ConfState) -> bool {
     let disjoint = |list: &[u64], other: &[u64]| !list.iter().any(|id| other.contains(id));
     let is_joint = !conf.voters_outgoing.is_empty();
     !conf.voters.is_empty()
-        && lists.iter().all(is_valid)
+        && lists.iter().all(has_distinct_nonzero_ids)
         && disjoint(&conf.learners, &conf.voters)
         && disjoint(&conf.learners, &conf.voters_outgoing)
         && disjoint(&conf.learners_next, &conf.voters)
