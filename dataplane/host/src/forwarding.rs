@@ -77,8 +77,8 @@ pub fn filters_bridge(bridge: &interfaces::Interface) -> bool {
 
 /// Whether that module does so for IPv4 or IPv6 in any bridge that has a port.
 pub fn filters_any_bridge(all: &interfaces::Interfaces) -> bool {
-    let with_ports = all.values().filter_map(|port| all.get(port.port_of.as_ref()?));
-    let mut bridges = with_ports.filter(|interface| interface.kind == "bridge").peekable();
+    let masters = all.values().filter_map(|port| all.get(port.port_of.as_ref()?));
+    let mut bridges = masters.filter(|interface| interface.kind == "bridge").peekable();
     if bridges.peek().is_none() {
         return false;
     }
@@ -116,12 +116,11 @@ pub fn set(index: u32, state: Forwarding) -> io::Result<()> {
         request.attribute(TAG, &tag.to_ne_bytes());
         nested.into_iter().rev().for_each(|open| request.end(open));
     };
+    let is_gone_or_without_ipv4 = |error: &io::Error| {
+        [Some(Errno::NODEV), Some(Errno::AFNOSUPPORT)].contains(&Errno::from_io_error(error))
+    };
     match Socket::open(None)?.ask(SET_LINK, NLM_F_ACK, body, |_| {}) {
-        Err(error)
-            if [Some(Errno::NODEV), Some(Errno::AFNOSUPPORT)].contains(&Errno::from_io_error(&error)) =>
-        {
-            Ok(())
-        }
+        Err(error) if is_gone_or_without_ipv4(&error) => Ok(()),
         result => result.map(drop),
     }
 }

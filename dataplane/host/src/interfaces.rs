@@ -167,11 +167,12 @@ pub(crate) fn list(requests: &mut Socket) -> io::Result<Interfaces> {
     let mut links = Links::new();
     for _ in 0..LIST_ATTEMPTS {
         links.clear();
-        let mut list = |kind, header: &[u8]| {
-            let add = |answer: Message<'_>| add(&mut links, &answer);
-            requests.ask(kind, NLM_F_DUMP, |request| request.raw(header), add)
+        let mut dump = |kind, header: &[u8]| {
+            requests.ask(kind, NLM_F_DUMP, |request| request.raw(header), |answer| add(&mut links, &answer))
         };
-        if [list(GET_LINK, &[0; LINK_BYTES])?, list(GET_ADDRESS, &[0; ADDRESS_BYTES])?] == [true; 2] {
+        let are_links_consistent = dump(GET_LINK, &[0; LINK_BYTES])?;
+        let are_addresses_consistent = dump(GET_ADDRESS, &[0; ADDRESS_BYTES])?;
+        if are_links_consistent && are_addresses_consistent {
             return Ok(with_names(links));
         }
     }
@@ -258,6 +259,7 @@ fn link(payload: &[u8]) -> Option<(u32, Link)> {
     let number = |bytes: &[u8]| bytes.try_into().ok().map(u32::from_ne_bytes);
     let (index, flags) = (number(payload.get(4..8)?)?, number(payload.get(8..12)?)?);
     let find = |kind| attribute(payload.get(LINK_BYTES..)?, kind);
+    // Whether a text in `LINK_INFO`, such as the kind of the interface, is one of `kinds`.
     let is_one_of = |field, kinds: &[&str]| {
         find(LINK_INFO)
             .and_then(|info| attribute(info, field))
@@ -289,7 +291,8 @@ fn link(payload: &[u8]) -> Option<(u32, Link)> {
         ..Interface::default()
     };
 
-    let port_of = find(LINK_MASTER).filter(|_| is_one_of(INFO_PORT_KIND, &WITH_PORTS)).and_then(number);
+    let port_of =
+        if is_one_of(INFO_PORT_KIND, &WITH_PORTS) { find(LINK_MASTER).and_then(number) } else { None };
     let on_top_of = if is_one_of(INFO_KIND, &STACKED) { lower } else { None };
     Some((index, Link { name: text(find(LINK_NAME)?), interface, port_of, on_top_of }))
 }

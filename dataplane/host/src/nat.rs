@@ -61,10 +61,14 @@ impl NatReader {
     /// Writes the facts about other tables into `network`, which must have its interfaces and be the same in each call. Returns whether
     /// it has written anything. If neither the tables nor the routes have changed, it returns at once.
     pub(crate) fn describe(&mut self, network: &mut HostNetwork) -> io::Result<bool> {
-        self.refresh().inspect_err(|_| self.is_described = false)?;
-        if std::mem::replace(&mut self.is_described, true) {
+        if let Err(error) = self.refresh() {
+            self.is_described = false;
+            return Err(error);
+        }
+        if self.is_described {
             return Ok(false);
         }
+        self.is_described = true;
 
         let Facts { nat, filters, .. } = &self.known;
         network.nat = with_routes(&nat.arriving, &mut self.routes);
@@ -82,10 +86,14 @@ impl NatReader {
         Ok(true)
     }
 
+    /// Reads the other tables again, unless the generation of nftables and the list of the tables of iptables-legacy are unchanged.
     fn refresh(&mut self) -> io::Result<()> {
         let generation = self.netlink.generation()?;
         let legacy = Family::ALL.map(legacy_tables::loaded);
-        if self.known.state.as_ref().is_some_and(|known| known.0 == generation && known.1 == legacy) {
+        if let Some((known_generation, known_legacy)) = &self.known.state
+            && *known_generation == generation
+            && *known_legacy == legacy
+        {
             return Ok(());
         }
 

@@ -55,8 +55,10 @@ impl Routes {
 
         // Routing rules can choose the interface by the address of this host.
         let arriving = (!is_sender).then(|| self.interface(client, is_receiver.then_some(server)));
-        let leaves = !is_receiver && (is_sender || !is_for_all);
-        let leaving = leaves.then(|| self.interface(server, is_sender.then_some(client)));
+
+        // A broadcast or multicast from another machine ends at this host too.
+        let ends_here = is_receiver || (is_for_all && !is_sender);
+        let leaving = (!ends_here).then(|| self.interface(server, is_sender.then_some(client)));
         Ok((arriving.transpose()?, leaving.transpose()?))
     }
 
@@ -70,9 +72,10 @@ impl Routes {
     /// The interface that leads to an address. `None` stands for this host.
     pub(crate) fn leaving(&mut self, to: IpAddr) -> io::Result<Option<String>> {
         let route = self.route(to, None)?;
-        Ok((route.r#type != LOCAL)
-            .then(|| netdevice::index_to_name(&self.names, route.interface))
-            .transpose()?)
+        if route.r#type == LOCAL {
+            return Ok(None);
+        }
+        Ok(Some(netdevice::index_to_name(&self.names, route.interface)?))
     }
 
     fn interface(&mut self, to: IpAddr, from: Option<IpAddr>) -> io::Result<String> {
@@ -88,7 +91,10 @@ impl Routes {
             header[..3].copy_from_slice(&[family, bits, if from.is_some() { bits } else { 0 }]);
             request.raw(&header);
             request.attribute(DESTINATION, &destination);
-            from.into_iter().for_each(|from| request.attribute(SOURCE, &encode_address(from).1));
+            if let Some(from) = from {
+                let (_, source) = encode_address(from);
+                request.attribute(SOURCE, &source);
+            }
         };
 
         let mut found = None;

@@ -108,9 +108,9 @@ impl Tunnels {
         let link = Link::parse(link)?;
         self.without_socket.extend(listeners(&link.name, &link.kind, &link.data));
 
-        let port = match link.kind.as_str() {
-            WIREGUARD => wireguard_device(&link.name, None)?.0,
-            _ => link.overlay()?.0,
+        let (port, _peer) = match link.kind.as_str() {
+            WIREGUARD => wireguard_device(&link.name, None)?,
+            _ => link.overlay()?,
         };
         self.udp_ports.insert(port, link.kind);
         Some(())
@@ -137,7 +137,8 @@ impl Link {
     }
 
     fn parse(link: &[u8]) -> Option<Link> {
-        if u32::from_ne_bytes(*link.get(FLAGS_POSITION..)?.first_chunk()?) & IFF_UP == 0 {
+        let flags = u32::from_ne_bytes(*link.get(FLAGS_POSITION..)?.first_chunk()?);
+        if flags & IFF_UP == 0 {
             return None;
         }
 
@@ -193,6 +194,8 @@ fn wireguard_device(interface: &str, client: Option<IpAddr>) -> Option<(u16, Opt
     let mut socket = Socket::open(Some(GENERIC)).ok()?;
     let number =
         |answer: Message<'_>, kind| Some(u16::from_ne_bytes(*answer.attribute(kind)?.first_chunk()?));
+
+    // Generic netlink assigns the number of WireGuard's family at run time, so the controller is asked for it first.
     let mut family = None;
     let request = |request: &mut Writer| {
         request.raw(&GET_FAMILY);
@@ -200,6 +203,7 @@ fn wireguard_device(interface: &str, client: Option<IpAddr>) -> Option<(u16, Opt
     };
     socket.ask(CONTROLLER, 0, request, |answer| family = number(answer, FAMILY_ID)).ok()?;
 
+    // The device can come in several replies.
     let mut port = None;
     let mut search = client.map(PeerSearch::new);
     let request = |request: &mut Writer| {
@@ -214,7 +218,8 @@ fn wireguard_device(interface: &str, client: Option<IpAddr>) -> Option<(u16, Opt
     };
     socket.ask(family?, NLM_F_DUMP, request, read).ok()?;
 
-    Some((port?, search.and_then(|search| search.longest?.1)))
+    let endpoint = search.and_then(|search| search.longest).and_then(|(_prefix_length, endpoint)| endpoint);
+    Some((port?, endpoint))
 }
 
 /// Finds the WireGuard peer that has the address of a client.

@@ -55,7 +55,9 @@ impl Socket {
         let sequence = self.request(kind, flags, body)?;
         let (mut failed, mut consistent) = (None, true);
         let is_listing = flags & NLM_F_DUMP != 0;
-        while !self.receive(|answer| {
+
+        // Handles one message, and returns whether it is the last response to this request.
+        let mut handle = |answer: Message<'_>| {
             if answer.sequence != sequence {
                 return false;
             }
@@ -67,7 +69,9 @@ impl Socket {
                 _ => each(answer),
             }
             is_last
-        })? {}
+        };
+        while !self.receive(&mut handle)? {}
+
         failed.map_or(Ok(consistent), |errno| Err(io::Error::from_raw_os_error(errno)))
     }
 

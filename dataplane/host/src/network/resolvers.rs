@@ -80,9 +80,12 @@ fn are_hidden_below(root: &Path) -> bool {
     let services = text_of(&root.join("etc/nsswitch.conf"));
     let hosts = services.lines().find_map(|line| line.trim().strip_prefix("hosts:")).unwrap_or_default();
     let first = hosts.split_whitespace().find(|service| ["resolve", "dns"].contains(service));
-    if first != Some("resolve") || !root.join(SYSTEM[1]).exists() {
+    let uses_nss_module = first == Some("resolve") && root.join(SYSTEM[1]).exists();
+    if !uses_nss_module {
         return false;
     }
+
+    // The last `DNSOverTLS=` in the settings counts.
     let files = RESOLVED.iter().flat_map(|path| files_at(root.join(path)));
     let settings: Vec<String> = files.map(|file| text_of(&file)).collect();
     let mut values = settings
@@ -123,12 +126,14 @@ fn is_own_address(address: IpAddr) -> bool {
 fn read_below(root: &Path, is_own: fn(IpAddr) -> bool) -> BTreeSet<IpAddr> {
     let is_local = |server: &IpAddr| server.is_loopback() || server.is_unspecified() || is_own(*server);
     let mut servers: Vec<IpAddr> = SYSTEM.iter().flat_map(|path| servers_in(&root.join(path))).collect();
-    // Without any server, the C library asks the host itself.
+
+    // A server on this host is a cache, whose upstream servers count. Without any server, the C library asks the host itself.
     if servers.is_empty() || servers.iter().any(is_local) {
         for file in CACHES.iter().flat_map(|path| files_at(root.join(path))) {
             servers.extend(servers_in(&file));
         }
     }
+
     let mut remote = BTreeSet::new();
     for server in servers {
         if !is_local(&server) && remote.len() < RESOLVERS_MAX {
@@ -138,6 +143,7 @@ fn read_below(root: &Path, is_own: fn(IpAddr) -> bool) -> BTreeSet<IpAddr> {
     remote
 }
 
+/// The first files of a directory in alphabetical order, or the path itself if it is no readable directory.
 fn files_at(path: PathBuf) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(&path) else { return vec![path] };
     let files: BTreeSet<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();

@@ -76,6 +76,7 @@ pub(super) fn read(network: &HostNetwork, names: &BTreeMap<u32, String>) -> io::
                 entries.sort_by_key(|entry| (entry.number(PRIORITY), entry.table));
                 routes.extend(entries.iter().filter_map(|entry| entry.route(network, names)));
             }
+            // The host has too many routes to read.
             None => routes.extend(routes_of_links(network, any)),
         }
 
@@ -84,8 +85,10 @@ pub(super) fn read(network: &HostNetwork, names: &BTreeMap<u32, String>) -> io::
         let mut listed: Vec<RoutingRule> =
             messages.iter().filter_map(|bytes| Entry::parse(bytes, any)?.rule()).collect();
         let uses_default_table = routes.iter().any(|route| route.table == DEFAULT_TABLE);
-        listed.retain(|rule| {
-            rule.table != Some(LOCAL_TABLE) && (rule.table != Some(DEFAULT_TABLE) || uses_default_table)
+        listed.retain(|rule| match rule.table {
+            Some(LOCAL_TABLE) => false,
+            Some(DEFAULT_TABLE) => uses_default_table,
+            _ => true,
         });
         listed.pop_if(|last| last.table == Some(MAIN_TABLE));
         rules.extend(listed);

@@ -70,7 +70,8 @@ impl ClientRules {
         let mut bans = Vec::new();
         for hook in [Hook::Prerouting, Hook::Input, Hook::Forward] {
             for base in self.ruleset.base_chains(hook) {
-                if base.chain.is_nat || !base.table.ip_families().contains(&Family::of_address(self.client)) {
+                let sees_client = base.table.ip_families().contains(&Family::of_address(self.client));
+                if base.chain.is_nat || !sees_client {
                     continue;
                 }
 
@@ -89,6 +90,7 @@ impl ClientRules {
         let mut tables = self.ruleset.tables.values();
         let Some(table) = tables.find(|table| table.label() == by.table) else { return false };
         let Some(chain) = table.chains.get(&by.chain) else { return false };
+        // A drop without a rule's handle comes from the policy of the chain.
         let Some(handle) = by.handle else { return chain.drops };
 
         let mut branches =
@@ -106,7 +108,8 @@ pub(super) fn search(
     bans: &mut Vec<ForeignBan>,
 ) {
     let mut walk = Walk { table, hook, client, accepted: Vec::new(), visits: 0, bans };
-    walk.chain(chain, &Way::default(), Vec::new(), 0);
+    let (returned, depth) = (Vec::new(), 0);
+    walk.chain(chain, &Way::default(), returned, depth);
 }
 
 impl Way {
@@ -121,6 +124,7 @@ impl Way {
                     Some(false) => return None,
                     None => way.conditions.push(condition.clone()),
                 },
+                // The first packet of a connection has the state `new`.
                 Condition::Tracked(ForwardCondition::States(states))
                     if states.contains(&TrackedState::New) => {}
                 Condition::Tracked(ForwardCondition::States(states))
@@ -154,6 +158,7 @@ impl<T: Chains> Walk<'_, T> {
                     continue;
                 };
 
+                // A jump or a goto leads into another chain first.
                 if let Some(next) = verdict.chain() {
                     self.chain(next, &here, returned.clone(), depth + 1);
                 }

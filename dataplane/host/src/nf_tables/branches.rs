@@ -3,6 +3,9 @@
 //!
 //! A rule with a map has one *branch* for each element. A form that is not understood becomes an unknown condition or an unknown
 //! effect, and never a wider condition.
+//!
+//! For example, `tcp dport vmap { 22 : accept, 23 : drop }` has two branches: port 22 with the effect `accept`, and port 23 with `drop`.
+//! A *run* is the execution of one branch, and splits at each map. A *choice* is a number from `numgen`, which selects a branch by chance.
 
 use std::collections::BTreeMap;
 
@@ -145,18 +148,21 @@ impl<'a> Run<'a> {
         };
 
         let mut runs = Vec::new();
-        let mut chosen = Vec::new();
+        let mut covered = Vec::new();
         for Element { key, data } in elements {
             let mut run = self.clone();
+
+            // The key is a condition of the new run. For a choice, a key that no number can have gets no run.
             match self.chosen(register, std::slice::from_ref(key)) {
                 Some((numbers, _)) if numbers.is_empty() => continue,
                 Some((numbers, _)) => {
                     run.branch.conditions.push(Condition::Chance);
-                    chosen.push(numbers);
+                    covered.push(numbers);
                 }
                 None => run.require_key(register, key),
             }
 
+            // The data is the value for a register, or the verdict.
             match (data, result) {
                 (Data::Value(value), Some(to)) => run.write(to, Some(Content::Constant(value.clone()))),
                 (Data::Verdict(verdict), _) if matches!(expression, Expression::VerdictMap { .. }) => {
@@ -168,10 +174,11 @@ impl<'a> Run<'a> {
             runs.push(run);
         }
 
+        // If the keys cover all numbers of a choice, the last run gets what the others have left.
         if let (Some(Content::Choice { numbers, .. }), Some(last)) =
             (self.registers.get(&register), runs.last_mut())
         {
-            last.branch.completed_choices += usize::from(Ranges::union(&chosen).covers(numbers));
+            last.branch.completed_choices += usize::from(Ranges::union(&covered).covers(numbers));
         }
         Some(runs)
     }
@@ -351,7 +358,7 @@ impl<'a> Run<'a> {
             Some(Content::ChangedMark { keep, flip }) => Some((*keep, *flip)),
             Some(Content::Constant(value)) => host_number(value).map(|flip| (0, flip)),
             Some(Content::Field(field)) if field.loaded == Loaded::Mark => {
-                host_number(&field.mask).zip(Some(0))
+                host_number(&field.mask).map(|keep| (keep, 0))
             }
             _ => None,
         };
@@ -359,8 +366,10 @@ impl<'a> Run<'a> {
     }
 
     fn change_mark(&mut self, change: MarkChange) {
-        let combined = self.branch.mark.map(|earlier| MarkChange::Unknown(earlier.bits() | change.bits()));
-        self.branch.mark = combined.or(Some(change));
+        self.branch.mark = Some(match self.branch.mark {
+            Some(earlier) => MarkChange::Unknown(earlier.bits() | change.bits()),
+            None => change,
+        });
     }
 
     fn apply(&mut self, target: &Target) {
@@ -385,6 +394,7 @@ impl<'a> Run<'a> {
             .conditions
             .extend(nat.family.map(|family| Condition::Packet(NatCondition::Family(family))));
 
+        // `address` is `None` if the new address is not known, and `Some(None)` if the rule names none.
         let bytes = nat.family.unwrap_or(self.table.ip_families()[0]).select(4, 16);
         let address = self.single(nat.addresses, bytes).filter(|_| !nat.maps_network);
         let address = address.map(|value| value.and_then(ip_address));

@@ -97,8 +97,10 @@ impl Match {
 impl Target {
     pub(super) fn decode(name: &str, revision: u32, info: &[u8], family: Family) -> Target {
         let known = match (name, revision) {
-            ("DNAT", _) => Some(Target::Destination(new_destination(info, true, family))),
-            ("REDIRECT", _) => Some(Target::Destination(new_destination(info, false, family))),
+            ("DNAT" | "REDIRECT", _) => {
+                let has_address = name == "DNAT";
+                Some(Target::Destination(new_destination(info, has_address, family)))
+            }
             ("SNAT", _) => Some(Target::Source(new_address(info, family).flatten())),
             ("MASQUERADE", _) => Some(Target::Masquerade),
             ("MARK", 2) => {
@@ -185,6 +187,8 @@ fn address_ranges(info: &[u8], family: Family) -> Option<Vec<Condition>> {
 fn port_range(name: &str, info: &[u8]) -> Option<Vec<Condition>> {
     const ALL: (u16, u16) = (0, u16::MAX);
 
+    // The bytes 0 to 3 are the source ports, and 4 to 7 the destination ports. After them, only the flag that inverts the destination
+    // ports may be set.
     let is_negated = match (name, info.get(8..12)?) {
         _ if (short(info, 0)?, short(info, 2)?) != ALL => return None,
         (_, [0, 0, 0, 0]) => false,
@@ -207,6 +211,8 @@ fn port_list(info: &[u8]) -> Option<Vec<Condition>> {
         return None;
     }
 
+    // Byte 1 is the number of ports, and the ports begin at byte 2. From byte 32 on, each port has a flag that says whether it begins a
+    // range, which ends with the next port. Byte 47 inverts the match.
     let mut ranges = Vec::new();
     let mut next = 0;
     while next < usize::from(*info.get(1)?) {
@@ -219,7 +225,9 @@ fn port_list(info: &[u8]) -> Option<Vec<Condition>> {
 
 /// Reads the states and the original ports in `struct xt_conntrack_mtinfo3`. One unknown condition stands for all its other fields.
 fn connection(info: &[u8]) -> Option<Vec<Condition>> {
-    let compared = short(info, 146)? & !short(info, 148)?;
+    // An inverted comparison is not read.
+    let (match_flags, invert_flags) = (short(info, 146)?, short(info, 148)?);
+    let compared = match_flags & !invert_flags;
     let states = short(info, 150)?;
 
     let mut conditions = Vec::new();

@@ -61,6 +61,8 @@ impl Field {
         if ranges.iter().any(|(first, _)| first.len() > mask.len()) {
             return None;
         }
+
+        // `single` is the value if there is just one. `only` is that value if the mask also keeps all bits.
         let single = match ranges {
             [(first, last)] if first == last => Some(&first[..]),
             _ => None,
@@ -89,6 +91,7 @@ impl Field {
         Some(condition.negated_if(is_negated))
     }
 
+    /// The condition for the protocol, an address or the destination port. The offsets are those in the IP and the transport header.
     fn of_header(&self, ranges: &[Range]) -> Option<NatCondition> {
         use Family::{V4, V6};
         use Loaded::{Network, Protocol, Transport};
@@ -160,6 +163,7 @@ fn numbers(ranges: &[Range], mask: &[u8], bytes: usize) -> Option<Ranges> {
         (value.len() == mask.len()).then(|| padded.fold(0_u128, |sum, byte| (sum << 8) | u128::from(byte)))
     };
 
+    // The bits outside of the mask. For a prefix, they are all at the end.
     let free = !number(mask)? & (u128::MAX >> (128 - 8 * bytes));
     if free.trailing_ones() != free.count_ones() {
         return None;

@@ -74,6 +74,7 @@ impl Walk<'_> {
     fn chain(&mut self, name: &str, way: &[ForwardCondition], depth: usize) {
         let rules = match self.chains.get(name) {
             Some(rules) if depth <= DEPTH_MAX && self.visits <= VISITS_MAX => rules,
+            // A chain that is missing or beyond a limit may accept every packet that reaches it.
             _ => return self.policy.exceptions.push(way.to_vec()),
         };
         self.visits += rules.len();
@@ -91,6 +92,7 @@ impl Walk<'_> {
                     self.chain(chain, &here, depth + 1)
                 }
                 Effect::None | Effect::Verdict(Verdict::Continue | Verdict::Return | Verdict::Drop) => {}
+                // The rule accepts, or has another effect that may let the packet pass.
                 _ => self.policy.exceptions.push(here),
             }
 
@@ -129,10 +131,10 @@ fn docker_bridges(chains: &Chains<'_>) -> BTreeSet<String> {
 
     let mut bridges = BTreeSet::new();
     for (name, rules) in chains {
-        for rule in
-            rules.iter().filter(|rule| is_of_docker(name) || rule.effect.chain().is_some_and(is_of_docker))
-        {
-            bridges.extend(leaving_names(&known_conditions(rule)).cloned());
+        for rule in rules {
+            if is_of_docker(name) || rule.effect.chain().is_some_and(is_of_docker) {
+                bridges.extend(leaving_names(&known_conditions(rule)).cloned());
+            }
         }
     }
     bridges

@@ -78,6 +78,7 @@ fn is_of_flannel(table: &Table, chain: &str, rule: &[Expression]) -> bool {
         || rule.iter().any(is_its_comment)
 }
 
+/// The networks in negated conditions on the source, as in `! -s 10.244.0.0/16`.
 fn excluded_sources(branch: &Branch) -> Vec<IpNet> {
     let excluded = |condition: &Condition| sources(&condition.clone().negated_if(true));
     branch.conditions.iter().flat_map(excluded).collect()
@@ -86,8 +87,10 @@ fn excluded_sources(branch: &Branch) -> Vec<IpNet> {
 /// The sources that a rule of flannel masquerades, which are the network of all pods. Its other rules can name the subnet of only this
 /// node.
 fn masqueraded_sources(branch: &Branch) -> Vec<IpNet> {
-    let masquerades = branch.effect == Effect::Source(SourceTarget::Masquerade);
-    branch.conditions.iter().filter(|_| masquerades).flat_map(sources).collect()
+    if branch.effect != Effect::Source(SourceTarget::Masquerade) {
+        return Vec::new();
+    }
+    branch.conditions.iter().flat_map(sources).collect()
 }
 
 fn sources(condition: &Condition) -> Vec<IpNet> {

@@ -106,9 +106,11 @@ impl Rule {
     fn parse(mut words: &[&str], sets: &Sets<'_>) -> Rule {
         let mut rule = Rule::default();
 
+        // Each round reads one option, such as `! -s 192.0.2.1`. The target ends the rule.
         while !words.is_empty() {
             let is_negated = words[0] == "!";
-            let (condition, rest) = match &words[usize::from(is_negated)..] {
+            let option = if is_negated { &words[1..] } else { words };
+            let (condition, rest) = match option {
                 [flag @ ("-j" | "-g"), target, ..] => {
                     rule.branch.effect = Effect::Verdict(verdict(flag, target));
                     break;

@@ -52,7 +52,8 @@ impl NfTables {
             let Some(table) = ruleset.tables.get_mut(&id) else { continue };
             let (of_sources, small) = filter_sets(table, Family::of_address(client));
             for (name, set) in table.sets.iter_mut().filter(|(name, _)| of_sources.contains(*name)) {
-                set.keep_only(self.has_element(&id, name, &key)?.then_some(&key));
+                let has_client = self.has_element(&id, name, &key)?;
+                set.keep_only(has_client.then_some(&key));
             }
             for name in small {
                 ruleset.extend(self.list(GET_ELEMENTS, &id, Some((SET_NAME, &name)))?);
@@ -83,6 +84,7 @@ impl NfTables {
     /// The tables with a set whose user data describes its key. nft writes that for each set from version 1.1.2 on.
     pub fn tables_with_described_sets(&self) -> io::Result<BTreeSet<String>> {
         let read = |answer: Message<'_>| {
+            // The user data is a list of entries, each with one byte for its kind and one for its length.
             let mut data = answer.attribute(SET_USER_DATA)?;
             while let [kind, length, rest @ ..] = data {
                 if *kind == KEY_DESCRIPTION {
@@ -105,6 +107,7 @@ impl NfTables {
             let mut listed = BTreeSet::new();
             loop {
                 let mut names = ruleset.tables.get(&id).map(needed_sets).unwrap_or_default();
+                // Only the sets that have not been listed yet remain.
                 names.retain(|name| listed.insert(name.clone()));
                 if names.is_empty() {
                     break;
@@ -195,10 +198,12 @@ fn filter_sets(table: &Table, family: Family) -> (BTreeSet<String>, BTreeSet<Str
 
     let mut of_sources = BTreeSet::new();
     let mut small = BTreeSet::new();
+    // A rule loads a field of the packet, and its next expression searches a set for that field.
     for pair in chains.values().flat_map(|chain| &chain.rules).flat_map(|rule| rule.windows(2)) {
         let [Expression::Load { value, .. }, search] = pair else { continue };
         match (value, search) {
             (_, Expression::Lookup { set, .. }) if *value == source => drop(of_sources.insert(set.clone())),
+            // Any other set for two or more bytes of the IP header, such as the destination address, is not read.
             (Loaded::Network { length: 2.., .. }, _) => {}
             _ => small.extend(search.set().map(str::to_owned)),
         }

@@ -27,9 +27,11 @@ pub(crate) struct ForeignNat {
 
 impl Ruleset {
     pub(crate) fn nat(&self) -> ForeignNat {
-        let arriving = self.translations(Hook::Prerouting, 0);
-        let output = self.translations(Hook::Output, 0);
+        let no_unknown_bits = 0;
+        let arriving = self.translations(Hook::Prerouting, no_unknown_bits);
+        let output = self.translations(Hook::Output, no_unknown_bits);
 
+        // A condition of SNAT on the mark is known only for the bits whose changes the walks above have followed.
         let unknown_bits = arriving.unknown_bits | output.unknown_bits | self.bits_of_other_chains();
         let source = self.translations(Hook::Postrouting, unknown_bits);
 
@@ -84,13 +86,15 @@ fn destination_rules(translations: Vec<Translation>) -> Vec<NatRule> {
 
     let mut rules = without_affinity(rules);
     let mut values = 0;
-    let too_much = rules.iter().position(|rule| {
+    for (position, rule) in rules.iter().enumerate() {
         values += rule.size();
-        values > VALUES_MAX
-    });
-    if let Some(position) = too_much {
-        let rest = NatRule::unknown(&rules[position].table);
-        rules.splice(position.., [rest]);
+        if values > VALUES_MAX {
+            // One rule with an unknown target replaces this rule and all later ones.
+            let rest = NatRule::unknown(&rule.table);
+            rules.truncate(position);
+            rules.push(rest);
+            break;
+        }
     }
     rules
 }

@@ -1,5 +1,8 @@
 //! Follows the NAT chains at one hook through their jumps and maps, and lists each translation with all conditions that lead to it.
 //!
+//! A *way* is what a packet must meet to get to a rule, and a *branch* is what a rule does with some packets. For example, after the rule
+//! `ip saddr 10.0.0.1 tcp dport 80 return`, the way to the next rule has the *exception* "from 10.0.0.1 to port 80".
+//!
 //! The walk leaves out what the conditions so far contradict or imply. So its work and its result grow only as fast as the table.
 //!
 //! The walk also follows the packet mark. For example, kube-proxy sets a bit of the mark before its DNAT, and masquerades the packets
@@ -132,6 +135,7 @@ impl Walk<'_> {
             let mut returned = Vec::new();
             let mut have_all_ended = true;
             for mut branch in branches {
+                // If no packet of the earlier branches continues, the last possibility of a random choice gets all the others.
                 if have_all_ended {
                     remove_chances(&mut branch.conditions, branch.completed_choices);
                 }
@@ -139,12 +143,13 @@ impl Walk<'_> {
                     continue;
                 };
                 let own = here.conditions[way.conditions.len()..].to_vec();
+                let takes_all_packets = own.is_empty();
 
                 let next = self.branch(branch, here, &way, depth)?;
                 have_all_ended &= next == Next::Nothing;
                 match next {
-                    Next::Nothing if own.is_empty() => return Ok(after_last_rule),
-                    Next::Caller if own.is_empty() => return Ok(Next::Caller),
+                    Next::Nothing if takes_all_packets => return Ok(after_last_rule),
+                    Next::Caller if takes_all_packets => return Ok(Next::Caller),
                     Next::Caller => returned.push(own),
                     Next::Rule | Next::Nothing => {}
                 }
@@ -171,6 +176,7 @@ impl Walk<'_> {
 
         let next = self.follow(branch.effect, here, depth)?;
         if next == Next::Nothing {
+            // No packet of this branch meets a further rule, so the markings that were made in it do not matter there.
             self.marks.retain(|marking| marking.time < time);
         } else {
             // A later rule cannot ask whether the packet has met an unknown condition.
@@ -222,11 +228,11 @@ impl Walk<'_> {
         let Some(way) = self.narrowed(&way, Vec::new())? else { return Ok(()) };
         self.spend(self.marks.len() * way.conditions.len())?;
 
-        let remaining = |marking: &Marking| {
+        let on_this_way = |marking: &Marking| {
             let certain = marking.conditions.iter().filter(|condition| !condition.is_uncertain());
             Some(Marking { conditions: remaining(certain, &way.conditions)?, ..*marking })
         };
-        let marks = Vec::from_iter(self.marks.iter().filter_map(remaining));
+        let marks = Vec::from_iter(self.marks.iter().filter_map(on_this_way));
 
         // If this rule translates all packets of a marking, no further rule gets them.
         if way.unless.is_empty() && effect != Effect::Unknown {
@@ -257,7 +263,9 @@ impl Walk<'_> {
 
         let unless =
             Vec::from_iter(way.unless.iter().filter_map(|exception| remaining(exception, &conditions)));
-        Ok((!unless.iter().any(Vec::is_empty)).then_some(Way { conditions, unless }))
+        // An exception without a remaining condition applies to every packet of the way.
+        let excludes_all = unless.iter().any(Vec::is_empty);
+        Ok(if excludes_all { None } else { Some(Way { conditions, unless }) })
     }
 
     /// Replaces a condition on the mark by an unknown one, unless its bits are known. They can be known only at `postrouting`, and only

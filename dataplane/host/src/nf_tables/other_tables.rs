@@ -1,4 +1,7 @@
 //! Finds out what else on this host can drop packets: other firewalls, such as ufw, and the forward filters of Docker and libvirt.
+//!
+//! A *forward filter* drops only forwarded packets that are not for the containers or virtual machines of its program. A *firewall* is a
+//! table with a dropping chain that belongs to no known program, such as Docker or fail2ban.
 
 use std::collections::BTreeSet;
 
@@ -21,9 +24,10 @@ pub(crate) struct OtherFilters {
 impl Ruleset {
     /// The tables with a rule or a chain policy that drops or rejects packets, for example `ip filter`.
     pub(super) fn tables_that_drop(&self) -> BTreeSet<String> {
-        let drops = |chain: &Chain| chain.drops || chain.rules.iter().flatten().any(Expression::drops);
+        let has_dropping_rule = |chain: &Chain| chain.rules.iter().flatten().any(Expression::drops);
+        let can_drop = |chain: &Chain| has_drop_policy(chain) || has_dropping_rule(chain);
 
-        self.tables.values().filter(|table| table.chains.values().any(drops)).map(Table::label).collect()
+        self.tables.values().filter(|table| table.chains.values().any(can_drop)).map(Table::label).collect()
     }
 
     /// What can drop packets besides the tables with the name `own`.
@@ -32,19 +36,23 @@ impl Ruleset {
 
         let mut found = OtherFilters::default();
         for table in self.tables.values().filter(|table| table.name != own) {
-            let mut dropping = chains_with_drops(table, networks.as_ref());
+            let mut dropping = chains_with_dropping_rules(table, networks.as_ref());
+
+            // Forward filters: libvirt drops with rules, and Docker with the policy of FORWARD. Any other policy counts like a rule.
             if dropping.iter().any(|chain| owner_of_chain(&table.name, chain) == Some(LIBVIRT)) {
                 found.forward_filters.insert(LIBVIRT.to_owned());
             }
-
-            for (name, _) in table.chains.iter().filter(|(_, chain)| chain.drops) {
-                if name == docker::POLICY_CHAIN && table.chains.contains_key(docker::MAIN_CHAIN) {
+            for (name, _) in table.chains.iter().filter(|(_, chain)| has_drop_policy(chain)) {
+                let is_policy_of_docker =
+                    name == docker::POLICY_CHAIN && table.chains.contains_key(docker::MAIN_CHAIN);
+                if is_policy_of_docker {
                     found.forward_filters.insert(DOCKER.to_owned());
                 } else {
                     dropping.insert(name);
                 }
             }
 
+            // Firewalls: the dropping chains that no known program owns.
             dropping.retain(|chain| owner_of_chain(&table.name, chain).is_none());
             if dropping.iter().any(|chain| chain.starts_with("ufw")) {
                 found.firewalls.insert("ufw".to_owned());
@@ -68,8 +76,12 @@ impl Ruleset {
     }
 }
 
+fn has_drop_policy(chain: &Chain) -> bool {
+    chain.drops
+}
+
 /// The chains with a rule that drops or rejects packets, apart from the rules with which Docker isolates its networks.
-fn chains_with_drops<'a>(table: &'a Table, networks: Option<&Networks>) -> BTreeSet<&'a str> {
+fn chains_with_dropping_rules<'a>(table: &'a Table, networks: Option<&Networks>) -> BTreeSet<&'a str> {
     let mut found = BTreeSet::new();
     for (name, chain) in &table.chains {
         let is_isolation = |rule: &Vec<Expression>| {

@@ -187,8 +187,13 @@ impl Table {
             }
 
             for expression in chain.rules.iter().flatten() {
-                let set = expression.set().filter(|set| visited_sets.insert(*set));
-                pending.extend(set.and_then(|set| self.sets.get(set)).into_iter().flat_map(Set::chains));
+                // The elements of a verdict map lead to chains too. Each map is read once.
+                if let Some(set_name) = expression.set()
+                    && visited_sets.insert(set_name)
+                    && let Some(set) = self.sets.get(set_name)
+                {
+                    pending.extend(set.chains());
+                }
                 pending.extend(expression.chain());
             }
         }

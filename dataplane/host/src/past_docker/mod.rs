@@ -89,7 +89,9 @@ impl Keeper {
 
         for table in &mut self.tables {
             let is_due = table.due.is_some_and(|due| due <= Instant::now());
-            if is_due || table.mark != mark || (has_new_generation && !table.iptables.is_legacy) {
+            // The tables of iptables-nft are part of nftables, so a change of them causes a new generation.
+            let may_have_changed = has_new_generation && !table.iptables.is_legacy;
+            if is_due || table.mark != mark || may_have_changed {
                 table.check(netlink, mark).await;
             }
         }
@@ -109,6 +111,7 @@ impl FilterTable {
         }
     }
 
+    /// Makes the table accept this mark, or removes our rules without one. Notes any problem, and when the next check is due.
     async fn check(&mut self, netlink: &NfTables, mark: Option<u32>) {
         self.mark = mark;
         self.problem = match self.repair(netlink).await {
@@ -134,6 +137,8 @@ impl FilterTable {
         let text = self.iptables.list().await?;
         let listing = Listing(&text);
         self.has_own_chain = listing.has_chain(PAST_DOCKER_CHAIN);
+
+        // A bridge is remembered for as long as its interface exists.
         self.bridges.extend(listing.bridges().map(str::to_owned));
         self.bridges.retain(|name| Path::new("/proc/sys/net/ipv4/conf").join(name).exists());
 

@@ -50,13 +50,15 @@ impl<'a> Listing<'a> {
                 let jump = format!("-m mark --mark {mark:#x}/{mark:#x} {target}");
                 let rules = self.own_rules(bridges);
                 let is_last = jumps.len() == 1 && self.rules_of(POLICY_CHAIN).last() == Some(&jump);
-                if is_last && self.rules_of(PAST_DOCKER_CHAIN).eq(&rules) {
+                let is_up_to_date = is_last && self.rules_of(PAST_DOCKER_CHAIN).eq(&rules);
+                if is_up_to_date {
                     return None;
                 }
 
                 lines.extend(rules.iter().map(|rule| format!("-A {PAST_DOCKER_CHAIN} {rule}")));
                 lines.push(format!("-A {POLICY_CHAIN} {jump}"));
             }
+            // Our chain is not needed, so it is deleted if it exists.
             _ if self.has_chain(PAST_DOCKER_CHAIN) => lines.push(format!("-X {PAST_DOCKER_CHAIN}")),
             _ => return None,
         }

@@ -86,6 +86,7 @@ fn list_without_processes() -> io::Result<Vec<Listening>> {
         }
     }
 
+    // A raw socket has its protocol in place of the local port.
     for row in table::read_raw()? {
         if let Ok(protocol) = u8::try_from(row.local.port())
             && !NO_SERVICE.contains(&protocol)

@@ -49,6 +49,7 @@ fn parse_port_list(list: &str) -> BTreeSet<(u8, u16)> {
 }
 
 fn programs_in(processes: &Path, hierarchy: &Path) -> BTreeMap<u64, String> {
+    // The names of the programs that run in each control group.
     let mut by_group: BTreeMap<PathBuf, BTreeSet<String>> = BTreeMap::new();
     for process in fs::read_dir(processes).into_iter().flatten().flatten() {
         let Some((group, program)) = group_and_name(&process.path()) else { continue };

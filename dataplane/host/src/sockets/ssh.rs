@@ -43,6 +43,8 @@ pub fn of_processes() -> BTreeSet<u16> {
 pub fn find(published: &BTreeSet<u16>) -> BTreeSet<u16> {
     let mut listeners = listeners();
     listeners.retain(|row| !published.contains(&row.local.port()));
+
+    // The first method that finds a port decides.
     let mut ports = known(&listeners, None);
     if ports.is_empty() {
         ports = by_greeting(listeners);
@@ -62,10 +64,11 @@ pub fn in_use(earlier: Option<u16>) -> BTreeSet<u16> {
     open.retain(|connection| !connection.is_internal());
     let used: BTreeSet<u16> = open.iter().map(|connection| connection.local.port()).collect();
     let mut listeners = listeners();
-    let known = known(&listeners, earlier);
-    if !known.is_empty() {
-        return &known & &used;
+    let ssh_ports = known(&listeners, earlier);
+    if !ssh_ports.is_empty() {
+        return &ssh_ports & &used;
     }
+
     listeners.retain(|row| used.contains(&row.local.port()));
     by_greeting(listeners)
 }
@@ -142,6 +145,8 @@ fn by_greeting(mut listeners: Vec<Row>) -> BTreeSet<u16> {
     listeners.retain(|row| row.user == 0);
     let owners = table::owners(&listeners.iter().map(|row| row.inode).collect());
     listeners.retain(|row| owners.get(&row.inode).is_none_or(|name| name == table::SYSTEMD));
+
+    // Connect to all candidates at once. The connections stay open, so that those of a proxy to its target are visible below.
     let before = outgoing_ssh();
     let greeted: Vec<(SocketAddr, TcpStream)> = thread::scope(|scope| {
         let greet = |row: &Row| {

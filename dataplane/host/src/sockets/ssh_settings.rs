@@ -47,6 +47,7 @@ fn read(root: &Path, patterns: &[&str]) -> BTreeSet<u16> {
     let mut unread: Vec<PathBuf> = patterns.iter().flat_map(|pattern| expand(root, pattern)).collect();
     let (mut seen, mut ports) = (BTreeSet::new(), BTreeSet::new());
     while let Some(file) = unread.pop() {
+        // Each file is read once, so a cycle of `Include` lines ends.
         if !file.is_file() || !seen.insert(file.clone()) {
             continue;
         }
@@ -82,8 +83,12 @@ fn port_in(line: &str) -> Option<u16> {
         .filter(|word| !word.is_empty());
     let (setting, value) = (words.next()?.to_lowercase(), words.next()?);
     let is_port = ["port", "listenaddress", "listenstream", "dropbear_port"].contains(&setting.as_str());
-    // The end of an IPv6 address looks like a port.
-    let port = value.rsplit(':').next().filter(|_| is_port && value.parse::<IpAddr>().is_err())?;
+    // An address alone names no port, although the end of an IPv6 address looks like one.
+    if !is_port || value.parse::<IpAddr>().is_ok() {
+        return None;
+    }
+
+    let port = value.rsplit(':').next()?;
     port.parse().ok().filter(|port| *port != 0)
 }
 

@@ -159,6 +159,7 @@ fn owners_among(
             if missing.contains(&inode) {
                 owners.insert(inode, name.to_owned());
             }
+            // A socket of systemd stays missing, so that a service that has it too replaces systemd as its owner.
             if name != SYSTEMD {
                 missing.remove(&inode);
             }
