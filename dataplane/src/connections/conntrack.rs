@@ -1,4 +1,7 @@
 //! Reads the conntrack table by netlink, and marks or deletes entries. The numbers are those of `nfnetlink_conntrack.h`.
+//!
+//! A *severed* connection is one that the node has ended: its entry has a mark in its status, and the ruleset denies its packets. A *tuple*
+//! has the addresses, the protocol and the ports of one direction.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -75,16 +78,17 @@ impl Conntrack {
 
     /// Marks a connection. Packets do not prolong the timeout of a marked entry, so the kernel removes the mark by itself.
     pub(super) fn mark_severed(&mut self, connection: &Connection, entry: &Entry) -> io::Result<()> {
-        let identify = |request: &mut Writer| identify(request, connection, entry);
-        // The kernel refuses a status without the bits that it has set since the list.
+        let select = |request: &mut Writer| identify(request, connection, entry);
+
+        // The status is read again, because the kernel refuses a new status that lacks a bit which it has set since the listing.
         let mut status = 0;
-        let read = self.0.ask(GET_ENTRY, 0, identify, |found| {
-            status = found.attribute(STATUS).and_then(be32).unwrap_or(0)
-        });
+        let read = self
+            .0
+            .ask(GET_ENTRY, 0, select, |found| status = found.attribute(STATUS).and_then(be32).unwrap_or(0));
 
         let seconds = if connection.is_tcp() { TCP_MARK_SECONDS } else { OTHER_MARK_SECONDS };
         let mark = |request: &mut Writer| {
-            identify(request);
+            select(request);
             request.attribute(TIMEOUT, &seconds.to_be_bytes());
             request.attribute(STATUS, &(status | SEVERED).to_be_bytes());
         };
@@ -112,7 +116,9 @@ fn identify(request: &mut Writer, connection: &Connection, entry: &Entry) {
     let tuple = request.nest(ORIGINAL_TUPLE);
     request.raw(&entry.tuple);
     request.end(tuple);
-    entry.zone.iter().for_each(|zone| request.attribute(ZONE, zone));
+    if let Some(zone) = &entry.zone {
+        request.attribute(ZONE, zone);
+    }
 }
 
 /// Decodes one entry.
@@ -141,13 +147,15 @@ fn connection(message: &Message<'_>) -> Option<(Connection, Progress)> {
         }),
     };
 
-    let is_open = status & RELATED == 0
-        && status & SEVERED_MASK != SEVERED
-        && byte(tcp, TCP_STATE).is_none_or(|state| TCP_OPEN.contains(&state));
+    let is_related = status & RELATED != 0;
+    let is_severed = status & SEVERED_MASK == SEVERED;
+    let is_open =
+        !is_related && !is_severed && byte(tcp, TCP_STATE).is_none_or(|state| TCP_OPEN.contains(&state));
+    let answered_bit = if connection.is_tcp() { ASSURED } else { SEEN_REPLY };
     let progress = Progress {
         id: message.attribute(ID).and_then(be32).unwrap_or(0),
-        is_related: status & RELATED != 0,
-        is_answered: status & if connection.is_tcp() { ASSURED } else { SEEN_REPLY } != 0,
+        is_related,
+        is_answered: status & answered_bit != 0,
         is_open,
     };
     Some((connection, progress))

@@ -77,7 +77,8 @@ impl Connections {
                 return;
             }
             let connection = with_client(connection);
-            if connection.is_client_known && matches(&connection) && self.sever(&connection).is_ok() {
+            let is_wanted = connection.is_client_known && matches(&connection);
+            if is_wanted && self.sever(&connection).is_ok() {
                 count += 1;
             }
         })?;
@@ -104,7 +105,8 @@ impl Connections {
         let Connection { client, server, final_server, .. } = *connection;
         let (from, to) = self.routes.interfaces(client.ip(), final_server.ip())?;
 
-        // Each interface has a route to link-local addresses.
+        // Each interface has a route to link-local addresses, so the route does not identify the link. If this host's end of the
+        // connection is link-local, the interface with that address is the link.
         let on_link = |own: SocketAddr| match own.ip() {
             IpAddr::V6(address) if address.is_unicast_link_local() => network.interface_with(own.ip()),
             _ => None,
@@ -158,7 +160,8 @@ fn for_each_open(
         }
     })?;
     for (local, remote) in sockets {
-        each(Connection::of_socket(local, remote), true);
+        let is_answered = true;
+        each(Connection::of_socket(local, remote), is_answered);
     }
     Ok(())
 }

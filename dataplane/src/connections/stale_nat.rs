@@ -2,6 +2,9 @@
 //!
 //! An entry keeps its translation, and a flow that never pauses keeps its entry. An open TCP connection continues with its old
 //! translation, as it does after the removal of an `allow`. All other entries are deleted, so that their next packets start anew.
+//!
+//! A `Connection` has its ends before NAT (`client`, `server`) and after it (`final_client`, `final_server`). For example, a port forward
+//! can turn the server 192.0.2.1:8080 into 10.0.0.5:80. That entry is *stale* once the forward is removed or has another target.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -81,7 +84,8 @@ impl NatChange<'_> {
     /// can come from an SNAT rule of the user, or stay because of IPsec.
     fn has_wrong_source(self, flow: &Connection, way: &Way<'_>, network: &HostNetwork) -> bool {
         let new_source = way.new_source(self.now, flow);
-        if new_source == way.new_source(self.earlier, flow) && !self.earlier.is_empty() {
+        let is_unchanged = new_source == way.new_source(self.earlier, flow) && !self.earlier.is_empty();
+        if is_unchanged {
             return false;
         }
 
@@ -94,7 +98,8 @@ impl NatChange<'_> {
             Some(NewSource::Unchanged) | None => Some(flow.client.ip()),
         };
 
-        expected != Some(source) && (source == flow.client.ip() || self.was_ours(flow, way))
+        let is_untranslated = source == flow.client.ip();
+        expected != Some(source) && (is_untranslated || self.was_ours(flow, way))
     }
 
     /// Whether the flow goes where this forward would send it.
@@ -158,6 +163,7 @@ impl<'a> Way<'a> {
         Some(Way { arriving, leaving, is_to_host: network.is_own(flow.server.ip()) })
     }
 
+    /// The port forward among `all` that applies to the flow.
     fn forward<'n>(&self, all: &'n [Nat], flow: &Connection) -> Option<&'n PortForward> {
         if !self.is_to_host {
             return None;
@@ -165,6 +171,7 @@ impl<'a> Way<'a> {
         nat::forward_for(all, self.arriving, flow.client.ip(), flow.protocol, flow.server)
     }
 
+    /// The source that the rules in `all` give the flow. `None` if none of them applies.
     fn new_source(&self, all: &[Nat], flow: &Connection) -> Option<NewSource> {
         let leaving = self.leaving?;
         if self.forward(all, flow).is_some_and(|forward| forward.hides_client(self.arriving, leaving)) {

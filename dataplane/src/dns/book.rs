@@ -1,5 +1,8 @@
 //! Stores what this host has learned from DNS responses: the addresses of each list of patterns, and the names of recent addresses.
 //!
+//! A *list* is the DNS patterns of one outgoing rule, such as `*.debian.org, example.com`. Its *members* are the addresses that were
+//! learned for them, and the *end* of a member is the time at which it is removed.
+//!
 //! Times are seconds of a clock that never jumps. Each change of a list is returned, and the caller brings it into the kernel.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -82,10 +85,13 @@ impl Book {
         let mut new = BTreeSet::new();
         self.by_pattern.clear();
         for domains in wanted {
-            let list = earlier.remove(&domains.id()).unwrap_or_else(|| {
-                new.insert(domains.id());
-                List { domains: Arc::clone(domains), members: Recency::default(), has_adopted: false }
-            });
+            let list = match earlier.remove(&domains.id()) {
+                Some(list) => list,
+                None => {
+                    new.insert(domains.id());
+                    List { domains: Arc::clone(domains), members: Recency::default(), has_adopted: false }
+                }
+            };
             self.lists.insert(domains.id(), list);
             for pattern in domains.patterns() {
                 self.by_pattern.entry(pattern.clone()).or_default().push(domains.id());
@@ -133,6 +139,7 @@ impl Book {
             return Vec::new();
         }
 
+        // The addresses count for the name in the question, and for each name whose aliases lead to it.
         let asked = Arc::<str>::from(response.name.as_str());
         let mut names = vec![(Arc::clone(&asked), u32::MAX)];
         names.extend(self.aliases.names_of(&asked, now).into_iter().filter(|(name, _)| *name != asked));
@@ -141,9 +148,11 @@ impl Book {
         let mut updates = Vec::new();
         for (name, leads_here_until) in names {
             let lists = self.lists_for(&name);
-            for (target, ttl) in response.targets.iter().filter(|_| !lists.is_empty()) {
-                let alias_end = now.saturating_add((*ttl).min(TTL_SECONDS_MAX) + LOOKUP_SECONDS);
-                self.aliases.add(target, &name, alias_end.min(leads_here_until));
+            if !lists.is_empty() {
+                for (target, ttl) in &response.targets {
+                    let alias_end = now.saturating_add((*ttl).min(TTL_SECONDS_MAX) + LOOKUP_SECONDS);
+                    self.aliases.add(target, &name, alias_end.min(leads_here_until));
+                }
             }
 
             for address in response.addresses.iter().copied() {
@@ -206,7 +215,9 @@ impl Book {
     /// an earlier process has learned them. They get the longest time to live.
     pub(super) fn compare(&mut self, id: u64, in_kernel: &BTreeSet<IpAddr>, now: u32) -> Vec<MemberUpdate> {
         let Some(list) = self.lists.get_mut(&id) else { return Vec::new() };
-        let adopts = !std::mem::replace(&mut list.has_adopted, true);
+        let adopts = !list.has_adopted;
+        list.has_adopted = true;
+
         let missing = list.members.iter().filter(|(address, _)| !in_kernel.contains(address));
         let mut updates: Vec<MemberUpdate> =
             missing.map(|(address, _)| MemberUpdate::Add { list: id, address: *address }).collect();

@@ -87,6 +87,8 @@ impl Follower {
     /// Follows these names from now on. It waits a moment for new ones, so that their rule usually works from its beginning.
     pub(crate) async fn follow(&mut self, wanted: &BTreeSet<&str>) {
         let wanted: BTreeSet<&str> = wanted.iter().copied().take(FOLLOWED_MAX).collect();
+
+        // Stop following the other names.
         for (_, ended) in self.running.iter().filter(|(name, _)| !wanted.contains(name.as_str())) {
             ended.task.abort();
         }
@@ -94,6 +96,7 @@ impl Follower {
         while self.tasks.try_join_next().is_some() {}
         self.addresses.retain(|name, _| wanted.contains(name.as_str()));
 
+        // Start a task for each new name. Only a name without saved addresses is awaited.
         let mut awaited = Vec::new();
         for name in wanted {
             if self.running.contains_key(name) {
@@ -184,6 +187,7 @@ impl Follower {
     }
 }
 
+/// Looks a name up again and again, and sends each result.
 async fn repeat(name: String, permits: Arc<Semaphore>, lookups: mpsc::Sender<Lookup>) {
     loop {
         let permit = permits.acquire().await;

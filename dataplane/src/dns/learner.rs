@@ -3,6 +3,10 @@
 //! The *reader* receives the responses and adds their addresses. It never waits for the store, for nft or for a disk, because programs
 //! wait for it. The *keeper* does the slow work: it compares the sets in the kernel with the book, and removes the addresses that have
 //! ended. The kernel never removes one by itself, so they stay while the node is stopped.
+//!
+//! The *book* has the learned addresses of each *list*, which is the DNS patterns of one outgoing rule. A *held* response waits in a queue
+//! of the kernel until the reader has added its addresses. The kernel holds responses only while the reader renews the *lease*, a set
+//! member that expires. A *copied* response does not wait.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -240,6 +244,7 @@ impl Keeper {
             return;
         }
 
+        // An address is in use if a tracked connection has it as its server.
         let mut in_use = BTreeSet::new();
         let listed = Connections::open().and_then(|mut connections| {
             connections.for_each(|connection, _| in_use.extend(ending.get(&connection.final_server.ip())))

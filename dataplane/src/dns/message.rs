@@ -50,11 +50,10 @@ impl Response {
             return None;
         }
 
+        // A referral only names other servers: it has no answer, and its server is neither recursive nor authoritative.
+        let is_referral = !header.ra() && !header.aa() && message.header_counts().ancount() == 0;
         let status = match header.rcode() {
-            // The server only names other servers.
-            Rcode::NOERROR if !header.ra() && !header.aa() && message.header_counts().ancount() == 0 => {
-                ResponseStatus::Refused
-            }
+            Rcode::NOERROR if is_referral => ResponseStatus::Refused,
             Rcode::NOERROR | Rcode::NXDOMAIN => ResponseStatus::Answer,
             Rcode::REFUSED => ResponseStatus::Refused,
             _ => ResponseStatus::Failed,
@@ -77,6 +76,7 @@ impl Response {
 
     /// Only the records that the question leads to count. A server can add any others.
     fn read_answer<'a>(&mut self, message: &'a Message<&'a [u8]>, question: Name<'a>) -> Option<()> {
+        // Each entry has the name that owns the record, the time to live, and the target or the address.
         let (mut aliases, mut addresses) = (Vec::new(), Vec::new());
         for record in message.answer().ok()? {
             let record = record.ok()?;
@@ -116,11 +116,12 @@ impl Response {
             name = *target;
             self.targets.extend(text(target).map(|target| (target, *ttl)));
         }
-        for (_, ttl, address) in
-            addresses.iter().filter(|(owner, _, address)| owner.name_eq(&name) && is_usable(*address))
-        {
-            self.addresses.push(*address);
-            self.ttl = self.ttl.max(*ttl);
+
+        for (owner, ttl, address) in &addresses {
+            if owner.name_eq(&name) && is_usable(*address) {
+                self.addresses.push(*address);
+                self.ttl = self.ttl.max(*ttl);
+            }
         }
         Some(())
     }

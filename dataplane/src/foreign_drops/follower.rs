@@ -1,5 +1,8 @@
 //! Follows each traced packet from the span in which it was sampled to its end, by collecting its trace events.
 //!
+//! A *span* is a range of priorities at one hook in which other tables can drop packets, such as -1 to 1 around the chain INPUT of
+//! iptables. Our chains `BEFORE` and `ENTERED` are at its beginning, `START` begins a trace there, and `LEFT` is at its end.
+//!
 //! No event says that a packet has passed everything. So a packet ends with a drop, or when it has no event in a whole *batch*: the
 //! events of one read from the socket.
 
@@ -74,7 +77,10 @@ impl PacketFollower {
             self.ended.retain(|path| path.dropped_by.is_some());
         }
         for id in Vec::from_iter(self.open.keys().copied()) {
-            if self.open.get_mut(&id).is_some_and(|path| !std::mem::take(&mut path.is_in_batch)) {
+            let Some(path) = self.open.get_mut(&id) else { continue };
+            if path.is_in_batch {
+                path.is_in_batch = false;
+            } else {
                 self.finish(id);
             }
         }
@@ -117,12 +123,13 @@ impl PacketFollower {
             }
             _ if !is_own => path.follow_jumps(event),
             _ => {
-                path.was_translated |=
-                    event.chain == TRANSLATED && event.handle.is_some() && path.span.is_none()
+                let is_rule_for_dnat = event.chain == TRANSLATED && event.handle.is_some();
+                path.was_translated |= is_rule_for_dnat && path.span.is_none();
             }
         }
     }
 
+    /// Ends a packet. It is returned only if it has entered a span.
     fn finish(&mut self, id: u32) {
         if let Some(path) = self.open.remove(&id)
             && path.span.is_some()

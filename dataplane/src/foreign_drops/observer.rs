@@ -1,4 +1,7 @@
 //! The task that reads counters and traces, and tells the reconciler which chains it needs. It changes nothing in the kernel.
+//!
+//! A *span* is a range of priorities at one hook in which other tables can drop packets, such as -1 to 1 around the chain INPUT of
+//! iptables. The *survey* finds these spans and their dropping rules. The *watch* says at which spans our table counts and traces packets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -167,7 +170,8 @@ impl Observer {
         self.survey = survey?;
 
         // The drops from before the start of the node need no explanation, but all those of a later table do.
-        let is_first = self.surveyed.replace(current).is_none();
+        let is_first = self.surveyed.is_none();
+        self.surveyed = Some(current);
         let mut earlier = std::mem::take(&mut self.counted_drops);
         for (span, kind, _) in self.survey.counters() {
             let new = if is_first { Gauge::default() } else { Gauge::zero() };
@@ -187,7 +191,8 @@ impl Observer {
                 sum += i128::from(self.others.packets(place)?);
             }
 
-            if self.counted_drops.entry((span, kind)).or_default().update(sum..=sum).is_le() {
+            let has_grown = self.counted_drops.entry((span, kind)).or_default().update(sum..=sum).is_gt();
+            if !has_grown {
                 continue;
             }
             kinds.insert(kind);
@@ -210,6 +215,7 @@ impl Observer {
             return Ok(kinds);
         }
 
+        // Packets pass while our counters are read. So the statistics are read before and after, which gives a range for the loss.
         let first = IpStatistics::read();
         let mut denied = 0;
         for chain in samples::denying_chains() {
@@ -243,7 +249,8 @@ impl Observer {
             let left_after = self.packets(&span.chain(LEFT))?;
 
             let gauge = self.lost_in_span.entry(*span).or_insert_with(Gauge::zero);
-            if gauge.update(entered - left_after..=entered - left_before).is_le() {
+            let has_new_loss = gauge.update(entered - left_after..=entered - left_before).is_gt();
+            if !has_new_loss {
                 continue;
             }
             kinds.extend(self.survey.uncounted().filter(|(at, _)| at == span).map(|(_, kind)| kind));
