@@ -7,8 +7,8 @@ use appliance_dataplane::nft::actual::ActualSet;
 use appliance_dataplane::nft::diff::diff;
 use appliance_dataplane::nft::plan::{LoadMode, plan};
 use appliance_dataplane::nft::{
-    Actual, Element, Elements, Event, Expr, Family, Kernel, Nft, NftError, Operation, Rule, Ruleset, Set,
-    SetKind, VerdictMap, script,
+    Actual, Element, Elements, Expr, Family, Kernel, KernelEvent, Nft, NftError, Operation, Rule, Ruleset,
+    Set, SetKind, VerdictMap, script,
 };
 use proptest::test_runner::{Config, TestRunner};
 
@@ -237,8 +237,10 @@ fn events_name_the_process_of_each_commit() {
             let commits: Vec<_> = events
                 .iter()
                 .map(|event| match event {
-                    Event::Commit(commit) => (commit.generation, &commit.changes[..], &commit.process[..3]),
-                    Event::Overrun => panic!("no event was lost"),
+                    KernelEvent::Commit(commit) => {
+                        (commit.generation, &commit.changes[..], &commit.process[..3])
+                    }
+                    KernelEvent::Overrun => panic!("no event was lost"),
                 })
                 .collect();
             let own = committed.after.unwrap();

@@ -168,7 +168,7 @@ impl Simulation {
                 self.host.is_in_sync = true;
                 Input::InSync { revision: self.revision }
             }
-            ["hold"] => Input::Hold(Box::new(LostChanges::default())),
+            ["hold"] => Input::Hold(Box::default()),
             ["too-old"] => Input::TooOld,
             ["keep-bans"] => Input::KeepBans(true),
             ["trial", name, port] => {
