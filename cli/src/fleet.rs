@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use appliance_planner::peers::label;
 use appliance_protocol::path;
 use appliance_protocol::status::{MemberRole, MemberStatus};
+use appliance_resources::compact::CollectMap;
 use appliance_resources::protection::is_own_endpoint;
 use appliance_resources::{HostEndpoint, Kind, Labels, Message};
 use serde_json::Value;
@@ -38,7 +39,7 @@ pub(crate) async fn protected(client: &Client) -> Result<BTreeMap<String, Labels
     Ok(endpoints
         .filter(is_own_endpoint)
         .map(|endpoint| (endpoint.spec.node, endpoint.metadata.labels))
-        .collect())
+        .collect_map())
 }
 
 /// The members of the cluster. The list is empty if the node does not tell them.

@@ -19,6 +19,7 @@
 //! * [`packet`] has the terms that the dataplane shares with the crate `appliance-analysis`.
 //! * [`protection`], [`blocks`] and [`rule::options`] are the labels and annotations that have an effect here, but not in Calico.
 //! * [`Status`] is the answer of the API to a refused request, with the texts of Kubernetes.
+//! * [`compact`] sorts and collects with less machine code than the standard library.
 //!
 //! A resource keeps ranges and selectors as the operator wrote them. Code that needs their meaning parses them again, with
 //! [`parse_net`] or as a [`Selector`].
@@ -36,6 +37,7 @@ pub mod blocks;
 pub mod command;
 pub mod command_result;
 mod command_warning;
+pub mod compact;
 pub mod decode;
 mod duration;
 pub mod empty_conditions;

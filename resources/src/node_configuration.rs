@@ -8,6 +8,7 @@ use std::str::FromStr;
 
 use serde_json::{Map, Value};
 
+use crate::compact::CompactSort;
 use crate::kinds::felix_configuration::{
     DEFAULT_NAME, FelixConfiguration, FelixConfigurationSpec, NODE_PREFIX,
 };
@@ -40,7 +41,7 @@ pub fn for_node<'a>(
             None => {}
         }
     }
-    selected.sort_by_key(|found| (&found.metadata.creation_timestamp, &found.metadata.name));
+    selected.compact_sort_by_key(|found| (&found.metadata.creation_timestamp, &found.metadata.name));
     let mut selected = selected.into_iter();
     let applying = Vec::from_iter(own.into_iter().chain(selected.next()).chain(default));
 

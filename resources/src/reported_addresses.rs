@@ -15,6 +15,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use crate::address::is_link_local_v6;
+use crate::compact::CollectMap;
 use crate::{AnyResource, HostEndpoint, kinds::host_endpoint::ANY_INTERFACE};
 
 /// Upper limit for the addresses of one host. Without it, one faulty host could fill the address sets of all others.
@@ -96,7 +97,7 @@ pub struct ReportedAddresses(BTreeMap<String, InterfaceAddresses>);
 
 impl FromIterator<(String, InterfaceAddresses)> for ReportedAddresses {
     fn from_iter<I: IntoIterator<Item = (String, InterfaceAddresses)>>(reports: I) -> ReportedAddresses {
-        ReportedAddresses(reports.into_iter().filter(|(_, interfaces)| !interfaces.is_empty()).collect())
+        ReportedAddresses(reports.into_iter().filter(|(_, interfaces)| !interfaces.is_empty()).collect_map())
     }
 }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use appliance_analysis::evaluator::Changes;
 use appliance_cluster::data_dir::files;
 use appliance_dataplane::local_rules::{LocalObject, LocalObjects};
+use appliance_resources::compact::CollectMap;
 use appliance_resources::{AnyResource, Kind, Status, Unknown};
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
@@ -52,7 +53,7 @@ impl LocalRules {
         match files::read_json::<Vec<Saved>>(&path) {
             Ok(saved) => {
                 let objects = saved.into_iter().flatten().filter_map(Saved::into_object);
-                self.objects.send_replace(objects.map(|local| (local.object.key(), local)).collect());
+                self.objects.send_replace(objects.map(|local| (local.object.key(), local)).collect_map());
             }
             Err(error) => tracing::warn!("the local rules of this host end now: {error}"),
         }
@@ -65,7 +66,11 @@ impl LocalRules {
 
     /// The objects for an evaluator of this host.
     pub fn changes(&self) -> Changes {
-        self.objects.borrow().iter().map(|(key, local)| (key.clone(), Some(local.object.clone()))).collect()
+        self.objects
+            .borrow()
+            .iter()
+            .map(|(key, local)| (key.clone(), Some(local.object.clone())))
+            .collect_map()
     }
 
     /// The objects for another member, which reads them with [`decode`].

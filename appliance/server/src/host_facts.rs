@@ -7,6 +7,7 @@ use appliance_agent::questions::ask_nodes::AskNodes;
 use appliance_agent::questions::{Question, host_facts};
 use appliance_analysis::diagnosis::{Facts, HostFacts, Inquiry};
 use appliance_cluster::records::feature_level::{self, DIAGNOSIS};
+use appliance_resources::compact::CollectMap;
 
 use crate::api::Api;
 use crate::enforcement::silent_hosts;
@@ -39,5 +40,5 @@ pub(crate) async fn ask(api: &Api, mut inquiry: Inquiry) -> Facts {
     };
 
     let (own, others) = tokio::join!(own, others);
-    others.into_iter().map(|(host, facts)| (host, facts.bounded())).chain(own).collect()
+    others.into_iter().map(|(host, facts)| (host, facts.bounded())).chain(own).collect_map()
 }

@@ -18,6 +18,7 @@ use appliance_registry::expanded_change::States;
 use appliance_registry::parallel;
 use appliance_registry::registry::Registry;
 use appliance_registry::write::purge::Purge;
+use appliance_resources::compact::CollectMap;
 use appliance_resources::{Message, ResourceKey};
 use appliance_storage::{Author, Compare, Op};
 use time::OffsetDateTime;
@@ -51,7 +52,7 @@ impl HostRemoval<'_> {
         let stored = self.registry.policy().await?;
         let deleted =
             self.registry.objects_of_host(&host.name)?.into_iter().filter(|key| KINDS.contains(&key.kind));
-        let change = self.registry.expand(deleted.map(|key| (key, None)).collect())?;
+        let change = self.registry.expand(deleted.map(|key| (key, None)).collect_map())?;
 
         let members = self.cluster.records.members_local()?.into_iter();
         let others = members.map(|member| member.name).filter(|name| *name != host.name).collect();

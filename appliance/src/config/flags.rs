@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use appliance_resources::compact::CollectMap;
 use clap::{Arg, ArgMatches, FromArgMatches};
 
 use crate::config::layers;
@@ -43,7 +44,7 @@ impl FromArgMatches for RunArgs {
         };
         Ok(RunArgs {
             config: matches.get_one::<String>("config").cloned(),
-            flags: SETTINGS.iter().filter_map(given).collect(),
+            flags: SETTINGS.iter().filter_map(given).collect_map(),
         })
     }
 

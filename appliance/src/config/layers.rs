@@ -6,6 +6,8 @@
 
 use std::collections::BTreeMap;
 
+use appliance_resources::compact::CollectMap;
+
 use crate::config::file::{self, Entry, ValueType};
 use crate::config::setting::{Setting, Source, SourcedValue};
 use crate::config::table::SETTINGS;
@@ -40,7 +42,7 @@ pub(crate) fn merge(layers: &Layers) -> Result<BTreeMap<&'static str, SourcedVal
         }
         None => BTreeMap::new(),
     };
-    Ok(SETTINGS.iter().map(|setting| (setting.name, choose(setting, layers, &file))).collect())
+    Ok(SETTINGS.iter().map(|setting| (setting.name, choose(setting, layers, &file))).collect_map())
 }
 
 /// Returns variables with our prefix that are not settings. They are probably misspelled.

@@ -4,6 +4,7 @@ use std::io;
 use std::path::Path;
 
 use appliance_cluster::data_dir::files::{self, FileError, cannot};
+use appliance_resources::compact::CollectMap;
 
 use crate::config::flags::RunArgs;
 use crate::config::layers::{CONFIG_FILE, ENVIRONMENT_PREFIX, Layers};
@@ -15,7 +16,7 @@ pub(crate) fn load(args: RunArgs) -> Result<Config, String> {
         let name = name.into_string().ok().filter(|name| name.starts_with(ENVIRONMENT_PREFIX))?;
         Some((name, value.to_string_lossy().into_owned()))
     };
-    let environment = std::env::vars_os().filter_map(with_our_prefix).collect();
+    let environment = std::env::vars_os().filter_map(with_our_prefix).collect_map();
     config::resolve(&Layers { flags: args.flags, environment, file: read_file(args.config.as_deref())? })
 }
 
@@ -38,5 +39,5 @@ pub(crate) fn load_for_service() -> Result<Config, String> {
 /// The configuration as `appliance run` finds it, for other commands. `data_dir` is their flag.
 pub(crate) fn load_for_command(data_dir: Option<String>) -> Result<Config, String> {
     let config = std::env::var("APPLIANCE_CONFIG").ok().filter(|path| !path.is_empty());
-    load(RunArgs { config, flags: data_dir.map(|value| ("data-dir", value)).into_iter().collect() })
+    load(RunArgs { config, flags: data_dir.map(|value| ("data-dir", value)).into_iter().collect_map() })
 }

@@ -3,6 +3,7 @@
 //! A kind without names deletes nothing. The objects that `--all` and `-l` match are listed, and deleted only with
 //! `--yes`.
 
+use appliance_resources::compact::CollectMap;
 use appliance_resources::{Kind, ResourceKey};
 use serde_json::Value;
 
@@ -182,7 +183,9 @@ async fn delete_all(
 /// The deletions that `ctl` refuses by itself.
 fn forbidden(deletions: &[Deletion]) -> Forecast {
     let checked = deletions.iter().map(|deletion| check_allowed("delete", &deletion.target)).enumerate();
-    Forecast { refused: checked.filter_map(|(position, result)| Some((position, result.err()?))).collect() }
+    Forecast {
+        refused: checked.filter_map(|(position, result)| Some((position, result.err()?))).collect_map(),
+    }
 }
 
 /// Deletes an object and finds the revision of the deletion, for `--wait`.

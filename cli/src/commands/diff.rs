@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use appliance_resources::compact::CollectMap;
 use appliance_resources::{FailureCause, Kind, Message, ResourceKey, yaml};
 use serde_json::Value;
 use similar::TextDiff;
@@ -57,7 +58,7 @@ async fn between_revisions(
         let texts = async |revision: u64| -> Result<BTreeMap<ResourceKey, String>, ClientError> {
             let list = past::list_at(&client, kind, None, revision, &[]).await?;
             let text = |item: &Value| yaml::write(&object::without_volatile_fields(item.clone()));
-            Ok(object::items(&list).iter().map(|item| (object::key(kind, item), text(item))).collect())
+            Ok(object::items(&list).iter().map(|item| (object::key(kind, item), text(item))).collect_map())
         };
         let read_both = async { Ok((texts(from).await?, texts(to).await?)) };
         let (before, after) = match read_both.await {

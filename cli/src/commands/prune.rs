@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use appliance_resources::compact::CompactSort;
 use appliance_resources::protection::{DENY_TIER, FORWARD_TIER};
 use appliance_resources::{Kind, ResourceKey, protection};
 use serde_json::Value;
@@ -130,7 +131,7 @@ pub(super) async fn find(
                 .map(|(target, item)| (target, item.clone())),
         );
     }
-    surplus.sort_by_key(|(target, _)| target.kind == Kind::Tier);
+    surplus.compact_sort_by_key(|(target, _)| target.kind == Kind::Tier);
     Ok(surplus)
 }
 

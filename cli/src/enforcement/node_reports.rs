@@ -6,6 +6,7 @@ use std::ops::Deref;
 
 use appliance_protocol::OpenEnum;
 use appliance_protocol::status::{ClusterStatus, MemberStatus};
+use appliance_resources::compact::CompactSort;
 use appliance_resources::protection::endpoint_key;
 use appliance_resources::{
     EndpointReport, EndpointState, EnforcementState, Kind, Message, NodeReportStatus, ResourceKey,
@@ -186,7 +187,7 @@ pub(crate) fn not_enforced(reports: &[NodeReport]) -> Vec<NotEnforced> {
             });
         }
     }
-    found.sort();
+    found.compact_sort();
     found.dedup_by(|a, b| (&a.object, &a.node) == (&b.object, &b.node));
     found
 }

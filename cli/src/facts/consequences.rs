@@ -6,6 +6,7 @@
 use appliance_analysis::access::{ChangedRow, Way};
 use appliance_protocol::queries::plan::Plan;
 use appliance_resources::command::{CommandWarning, WarningReason};
+use appliance_resources::compact::CompactSort;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 
 use super::plan::{client, is_implied, is_rest};
@@ -78,7 +79,7 @@ fn rows(plan: &Plan) -> Vec<(String, &ChangedRow)> {
         rows.extend(informative.map(|row| (hosts.clone(), row)));
     }
 
-    rows.sort_by_key(|(_, row)| (row.losers.is_empty(), row.target.program.is_none()));
+    rows.compact_sort_by_key(|(_, row)| (row.losers.is_empty(), row.target.program.is_none()));
     rows
 }
 

@@ -14,6 +14,7 @@ use appliance_analysis::access::{
 };
 use appliance_analysis::exposure::{HostExposure, RuleExposure};
 use appliance_analysis::words::Author;
+use appliance_resources::compact::CompactSort;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::packet::origin::Reference;
 use appliance_resources::packet::{ICMP, ICMP_V6, TCP, UDP, WITH_PORTS};
@@ -89,7 +90,7 @@ pub(crate) fn of<'a>(host: &'a HostExposure, table: &'a AccessTable, is_wide: bo
         reader.add_other_rules(&mut rows);
     }
 
-    rows.sort_by_key(|row| row.position);
+    rows.compact_sort_by_key(|row| row.position);
     if !is_wide {
         rows.dedup_by(|next, row| row.absorb_udp(next));
     }
@@ -339,7 +340,7 @@ impl<'a> Reader<'a> {
         // Rules for all clients come first, because the rule beside the word "anyone" must not be one for a few clients.
         let names_clients = |share: &Share| share.peers.0.iter().all(|part| !part.addresses.only.is_empty());
         let mut shares = Vec::from_iter(&access.shares);
-        shares.sort_by_key(|share| (!share.decision.passes(), names_clients(share)));
+        shares.compact_sort_by_key(|share| (!share.decision.passes(), names_clients(share)));
 
         let mut seen = BTreeSet::new();
         let mut reasons = Vec::new();

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use appliance_resources::compact::CompactSort;
 use appliance_resources::{manifest, text};
 
 use crate::args::Input;
@@ -83,7 +84,7 @@ fn manifest_files(path: &Path, recursive: bool) -> Result<Vec<PathBuf>, CommandE
         CommandError::from(format!("failed to execute command: {}", open_error(path, &error)))
     };
     let mut entries = fs::read_dir(path).map_err(fail)?.collect::<Result<Vec<_>, _>>().map_err(fail)?;
-    entries.sort_by_key(fs::DirEntry::file_name);
+    entries.compact_sort_by_key(fs::DirEntry::file_name);
     let mut files = Vec::new();
     for entry in entries {
         let (path, kind) = (entry.path(), entry.file_type().map_err(fail)?);

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use appliance_resources::compact::CollectMap;
 use appliance_resources::{Kind, definition};
 use gotmpl::{Template, TemplateError, Value as GoValue};
 use serde_json::{Value, json};
@@ -106,7 +107,7 @@ fn structure(object: Option<&Value>, schema: &Value) -> GoValue {
 }
 
 fn map(fields: impl Iterator<Item = (String, GoValue)>) -> GoValue {
-    GoValue::Map(Arc::new(fields.map(|(name, value)| (name.into(), value)).collect()))
+    GoValue::Map(Arc::new(fields.map(|(name, value)| (name.into(), value)).collect_map()))
 }
 
 /// The name of a field in Calico's Go structs: `apiVersion` is `APIVersion`.

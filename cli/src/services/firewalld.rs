@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use appliance_planner::ports::Ports;
 use appliance_resources::ProtocolName;
+use appliance_resources::compact::CollectMap;
 use appliance_resources::services::{PROTOCOL_PREFIX, protocol_number};
 use roxmltree::{Document, Node};
 
@@ -36,7 +37,7 @@ pub(super) fn read(root: &Path, profiles: &mut Profiles) {
     }
 
     let parsed = |file: &Path| read_text(file).and_then(|text| parse(&text));
-    let services = BTreeMap::from_iter(files.iter().map(|(name, file)| (name.as_str(), parsed(file))));
+    let services = files.iter().map(|(name, file)| (name.as_str(), parsed(file))).collect_map();
 
     for (name, file) in &files {
         let mut left_out = Vec::new();

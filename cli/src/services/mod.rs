@@ -22,6 +22,7 @@ pub(crate) use appliance_planner::rule::profiles::key;
 use appliance_planner::suggestion::closest;
 use appliance_planner::text::quoted;
 use appliance_resources::command::ApplicationProfile;
+use appliance_resources::compact::CompactSort;
 use appliance_resources::protection::comment_text;
 use appliance_resources::services::{CLUSTER_SOFTWARE, protocol_number, services};
 use appliance_resources::{Message, ProtocolName};
@@ -423,6 +424,6 @@ fn missing(present: &[Ports], wanted: &[Ports]) -> Vec<Ports> {
 pub(crate) fn list(ports: &[Ports]) -> String {
     // In `53,80/tcp`, the protocol would also count for 53, so the ports without one come last.
     let mut texts = Vec::from_iter(ports.iter().map(Ports::to_string));
-    texts.sort_by_key(|text| !text.contains('/'));
+    texts.compact_sort_by_key(|text| !text.contains('/'));
     texts.join(",")
 }

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use appliance_planner::ports::Ports;
 use appliance_planner::rule::profiles::key;
 use appliance_planner::text::quoted;
+use appliance_resources::compact::CompactSort;
 use appliance_resources::text;
 
 /// Upper limit for the size of a file with profiles.
@@ -62,7 +63,7 @@ impl Profiles {
 
         // Opening a named pipe would block.
         files.retain(|file| file.is_file());
-        files.sort();
+        files.compact_sort();
         files
     }
 }

@@ -3,6 +3,7 @@
 //! `-h` has only the flags without a heading, each with the first paragraph of its text, so that it fits on one screen.
 
 use appliance_resources::Message;
+use appliance_resources::compact::CompactSort;
 use clap::{Arg, ArgAction, Command, CommandFactory};
 
 use crate::args::Calicoctl;
@@ -198,7 +199,7 @@ fn add_flags(page: &mut Page, command: &Command, length: Length) -> bool {
     let mut groups: Vec<(&str, Vec<Vec<Cell>>)> = vec![(OPTIONS, Vec::new())];
     let mut flags: Vec<&Arg> =
         command.get_arguments().filter(|flag| !flag.is_hide_set() && flag.get_id() != "help").collect();
-    flags.sort_by_key(|flag| (flag.is_global_set(), !flag.is_positional()));
+    flags.compact_sort_by_key(|flag| (flag.is_global_set(), !flag.is_positional()));
 
     for flag in flags {
         let title = flag.get_help_heading().unwrap_or(OPTIONS);

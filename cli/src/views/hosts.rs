@@ -4,6 +4,7 @@ use appliance_analysis::exposure::HostExposure;
 use appliance_protocol::queries::exposure::ExposureStatus;
 use appliance_protocol::status::MemberStatus;
 use appliance_resources::Message;
+use appliance_resources::compact::CompactSort;
 use appliance_resources::expiry::Time;
 use appliance_resources::host::state::Protection;
 
@@ -33,7 +34,7 @@ pub(crate) fn render(
     let mut page = Page::new(screen);
     let mut hosts: Vec<&HostExposure> = status.hosts.iter().collect();
     // The key says whether a host is healthy. `false` sorts first.
-    hosts.sort_by_key(|host| {
+    hosts.compact_sort_by_key(|host| {
         host.state().protection == Protection::Protected && host::all_problems(host).is_empty()
     });
 

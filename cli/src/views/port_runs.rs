@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use appliance_analysis::remedy::{Remedy, RemedyKind};
 use appliance_analysis::traffic::{Flow, Key};
 use appliance_resources::command::RuleSpec;
+use appliance_resources::compact::CompactSort;
 use appliance_resources::packet::WITH_PORTS;
 use appliance_resources::services::port_text;
 
@@ -53,7 +54,7 @@ impl Run {
 pub(super) fn join(flows: &[&Flow]) -> Vec<Run> {
     // Each flow is paired with its place in the order of importance. Sorting makes the flows to consecutive ports neighbours.
     let mut sorted = Vec::from_iter(flows.iter().copied().zip(0_usize..));
-    sorted.sort_by_key(|(flow, _)| (&flow.host, &flow.decision, flow.key));
+    sorted.compact_sort_by_key(|(flow, _)| (&flow.host, &flow.decision, flow.key));
 
     let mut runs = BTreeMap::new();
     for neighbours in sorted.chunk_by(|(one, _), (next, _)| is_continued_by(one, next)) {

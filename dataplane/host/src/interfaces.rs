@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
+use appliance_resources::compact::CollectMap;
 use appliance_resources::network::BridgeFilter;
 use appliance_resources::protection::FoundBridge;
 use ipnet::IpNet;
@@ -239,7 +240,7 @@ fn add(links: &mut Links, message: &Message<'_>) {
 /// The interfaces by name, with the names of those above and below them.
 fn with_names(mut links: Links) -> Interfaces {
     let names: BTreeMap<u32, String> =
-        links.iter().map(|(index, link)| (*index, link.name.clone())).collect();
+        links.iter().map(|(index, link)| (*index, link.name.clone())).collect_map();
 
     // A hardware address that several interfaces have identifies none of them.
     let mut users: BTreeMap<String, usize> = BTreeMap::new();
@@ -251,7 +252,7 @@ fn with_names(mut links: Links) -> Interfaces {
         (link.interface.port_of, link.interface.on_top_of) = (name(link.port_of), name(link.on_top_of));
         link.interface.hardware.take_if(|hardware| users.get(hardware) != Some(&1));
     }
-    links.into_values().map(|link| (link.name, link.interface)).collect()
+    links.into_values().map(|link| (link.name, link.interface)).collect_map()
 }
 
 /// Decodes a message about an interface into its index and its properties.

@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 
+use appliance_resources::compact::CollectMap;
 use appliance_resources::packet::live_trace::Flow;
 
 use crate::foreign_drops::rules::{BEFORE, ENTERED, LEFT, START, TRANSLATED};
@@ -60,7 +61,7 @@ impl PacketFollower {
         };
         PacketFollower {
             table: format!("inet {table}"),
-            chains: spans.iter().flat_map(chains).collect(),
+            chains: spans.iter().flat_map(chains).collect_map(),
             open: BTreeMap::new(),
             ended: Vec::new(),
         }

@@ -8,6 +8,7 @@ use std::io;
 
 use appliance_host::legacy_tables;
 use appliance_resources::address::Family;
+use appliance_resources::compact::CompactSort;
 use appliance_resources::host::other_firewalls::{DOCKER, bans_clients, owner_of, owner_of_chain};
 use appliance_resources::network::docker::{self, Networks};
 
@@ -166,7 +167,7 @@ impl Survey {
 
     /// Joins the spans that overlap.
     fn join_spans(&mut self) {
-        self.spans.sort();
+        self.spans.compact_sort();
         // A span that can be joined moves its counters into the one before it, and is removed.
         self.spans.dedup_by(|(next, more), (kept, by_kind)| {
             let Some(joined) = kept.join(*next) else { return false };

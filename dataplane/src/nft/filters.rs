@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use appliance_resources::compact::CollectMap;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
 use crate::nft::actual::Actual;
@@ -92,7 +93,7 @@ impl UnionCache {
             .iter()
             .filter(|(name, _)| !is_filter(name))
             .map(|(name, set)| (name.clone(), set.clone()))
-            .collect();
+            .collect_map();
         let changed = self.sets.iter().filter(|(name, set)| earlier.sets.get(*name) != Some(set));
         let changed: BTreeSet<String> = changed.map(|(name, _)| name.clone()).collect();
 

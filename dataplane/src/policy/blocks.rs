@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 
 use appliance_resources::blocks::ban::{Ban, net_in_name, owner_in_name};
+use appliance_resources::compact::CollectMap;
 use appliance_resources::expiry::Time;
 use appliance_resources::{GlobalNetworkSet, parse_net};
 use ipnet::IpNet;
@@ -113,7 +114,10 @@ impl Blocks {
 
     /// For each set, which blocked addresses it has.
     pub(crate) fn ends(&self) -> BTreeMap<SetId, Blocked> {
-        self.sets.keys().map(|(blocked, are_addresses)| (id(*blocked, *are_addresses), *blocked)).collect()
+        self.sets
+            .keys()
+            .map(|(blocked, are_addresses)| (id(*blocked, *are_addresses), *blocked))
+            .collect_map()
     }
 
     /// The kernel sets. Cheap, because clones share the members.

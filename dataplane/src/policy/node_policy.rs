@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use appliance_host::interfaces::Interfaces;
+use appliance_resources::compact::CollectMap;
 use appliance_resources::nat::{NatPolicies, can_be_gateway};
 use appliance_resources::packet::LOOPBACK;
 use appliance_resources::protection::{Outgoing, Scope};
@@ -237,7 +238,7 @@ impl NodePolicyInputs<'_> {
                 AnyResource::FelixConfiguration(configuration) => Some((key.name.clone(), configuration)),
                 _ => None,
             })
-            .collect();
+            .collect_map();
         let own = self.inputs.of_kind(Kind::Node).find(|(key, _)| key.name == self.node);
         let labels = own.map_or_else(Labels::new, |(_, node)| node.meta().labels.clone());
         settings::effective(&configurations, self.node, &labels)
@@ -250,7 +251,7 @@ impl NodePolicyInputs<'_> {
                 AnyResource::Tier(tier) => Some((key.name.as_str(), tier)),
                 _ => None,
             })
-            .collect()
+            .collect_map()
     }
 
     /// Adds the policies, profiles and IP sets that the endpoints use.

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use appliance_resources::compact::CollectMap;
 use appliance_resources::kinds::felix_configuration::{
     FelixConfiguration, FelixConfigurationSpec, ProtoPort,
 };
@@ -102,7 +103,7 @@ fn report(configuration: &NodeConfiguration) -> Vec<SettingReport> {
 pub fn with_default_settings(reported: Vec<SettingReport>) -> Vec<SettingReport> {
     let defaults = printed_settings(&FelixConfigurationSpec::defaults());
     let by_name = |settings: Vec<SettingReport>| -> BTreeMap<String, SettingReport> {
-        settings.into_iter().map(|setting| (setting.name.clone(), setting)).collect()
+        settings.into_iter().map(|setting| (setting.name.clone(), setting)).collect_map()
     };
     let mut all = by_name(defaults);
     all.extend(by_name(reported));

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use appliance_resources::compact::CollectMap;
 use appliance_resources::{ResourceKey, StagedReport};
 
 use crate::filtered_endpoints;
@@ -25,10 +26,11 @@ impl StagedCounts {
     /// Adds the counters in nft's text listing of the table. Policies that are not in `structure` any more are forgotten.
     pub(super) fn add(&mut self, listing: &str, structure: &Structure) {
         let staged = structure.policies.iter().filter(|rules| rules.is_staged()).map(|rules| &*rules.key);
-        let by_label: BTreeMap<String, &ResourceKey> = staged.map(|key| (staged_label(key), key)).collect();
+        let by_label: BTreeMap<String, &ResourceKey> =
+            staged.map(|key| (staged_label(key), key)).collect_map();
 
         let earlier_total = |key: &ResourceKey| self.total.get(key).copied().unwrap_or(0);
-        self.total = by_label.values().map(|key| ((*key).clone(), earlier_total(key))).collect();
+        self.total = by_label.values().map(|key| ((*key).clone(), earlier_total(key))).collect_map();
 
         let last = std::mem::take(&mut self.last);
         let mut chain = "";

@@ -13,6 +13,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use appliance_resources::compact::CollectMap;
+
 use crate::nft::actual::Actual;
 use crate::nft::{Chain, Element, Elements, Expr, Family, Hook, Rule, Ruleset, Set, SetKind};
 use crate::policy::Settings;
@@ -65,7 +67,7 @@ pub(crate) fn beside(stored: &Ruleset, trial: &Ruleset, own: &BTreeSet<String>) 
     let hooks = |ruleset: &Ruleset, prefix: &str| -> BTreeMap<String, Hook> {
         let hook =
             |(name, chain): (&String, &Chain)| Some((name.strip_prefix(prefix)?.to_owned(), chain.hook?));
-        ruleset.chains.iter().filter_map(hook).collect()
+        ruleset.chains.iter().filter_map(hook).collect_map()
     };
     let mut all_hooks = hooks(trial, PREFIX);
     all_hooks.extend(hooks(stored, ""));

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use appliance_resources::compact::CompactSort;
 use tracing::{error, warn};
 
 use crate::nft::script;
@@ -119,7 +120,7 @@ pub(super) fn read(directory: &Path) -> Result<Vec<SavedScript>, ScriptFileError
             }
         }
     }
-    scripts.sort_by_key(|script| !script.valid);
+    scripts.compact_sort_by_key(|script| !script.valid);
     match problem {
         Some(problem) if scripts.is_empty() => Err(problem),
         _ => Ok(scripts),

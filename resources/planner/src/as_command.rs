@@ -12,6 +12,7 @@ use appliance_resources::blocks::ban;
 use appliance_resources::blocks::{LIST, only_host};
 use appliance_resources::command::{NatSpec, RuleSpec};
 use appliance_resources::command_result::{DifferenceLine, Sign};
+use appliance_resources::compact::CompactSort;
 use appliance_resources::expiry::Time;
 use appliance_resources::host::sites::SITES;
 use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
@@ -380,7 +381,7 @@ pub fn of_rule(rule: &Rule, direction: PolicyType, hosts: &Peers) -> Option<Rule
 /// The second list omits what commands change as a side effect: shared objects, and the Node of a host that has a group.
 fn grouped(mut changes: Vec<Change>) -> (BTreeMap<Subject, Group>, Vec<Change>) {
     // The flags of `protect` have the order that they have in a rules file.
-    changes.sort_by_key(|change| change.key.kind != Kind::HostEndpoint);
+    changes.compact_sort_by_key(|change| change.key.kind != Kind::HostEndpoint);
 
     let mut groups = BTreeMap::<Subject, Group>::new();
     let mut others = Vec::new();

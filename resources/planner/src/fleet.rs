@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::command::WarningReason;
+use appliance_resources::compact::CollectMap;
 use appliance_resources::expiry::Time;
 use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
 use appliance_resources::network::HostNetwork;
@@ -116,8 +117,8 @@ fn after(
     plan: &ObjectPlan,
     kind: Kind,
 ) -> Result<BTreeMap<ResourceKey, AnyResource>, PlanError> {
-    let mut objects: BTreeMap<_, _> =
-        in_force(source, kind, "")?.into_iter().map(|object| (object.key(), object)).collect();
+    let mut objects =
+        in_force(source, kind, "")?.into_iter().map(|object| (object.key(), object)).collect_map();
     for step in plan.changes().filter(|step| step.key.kind == kind) {
         match &step.operation {
             Operation::Put(object) => objects.insert(step.key.clone(), object.clone()),

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use appliance_resources::blocks::LIST;
+use appliance_resources::compact::CompactSort;
 use appliance_resources::protection::{self, PROTECTED};
 use appliance_resources::rule::NETS_MAX;
 use appliance_resources::rule::cidr::net_text;
@@ -104,7 +105,7 @@ impl Peers {
                 ));
             }
 
-            labels.sort();
+            labels.compact_sort();
             if let Some([(key, _), _]) = labels.windows(2).find(|pair| pair[0].0 == pair[1].0) {
                 return Err(format!(
                     "{flag} {value}: no host has two values for {key}; repeat {flag} for each"

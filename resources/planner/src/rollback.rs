@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::command::WarningReason;
 use appliance_resources::command_result::{ResultAction, ResultLine};
+use appliance_resources::compact::CollectMap;
 use appliance_resources::host::sites::SITES;
 use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
 use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
@@ -357,7 +358,7 @@ fn with_ssh_ports(hosts: &[&HostEndpoint], States { now, after, .. }: &States<'_
 }
 
 fn by_key(objects: &[AnyResource]) -> Objects<'_> {
-    objects.iter().map(|object| (object.key(), object)).collect()
+    objects.iter().map(|object| (object.key(), object)).collect_map()
 }
 
 /// The objects in the order of [`Kind::POLICY`].

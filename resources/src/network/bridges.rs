@@ -9,6 +9,7 @@ use std::net::IpAddr;
 
 use super::host::{HostNetwork, Interface};
 use crate::address::Family;
+use crate::compact::CollectMap;
 use crate::is_visible_to_others;
 use crate::protection::{Bridge, FoundBridge, has_containers};
 
@@ -49,7 +50,10 @@ impl HostNetwork {
 
     /// The results of [`Self::find_bridges`], by interface.
     pub fn found_bridges(&self) -> BTreeMap<String, FoundBridge> {
-        self.interfaces.iter().filter_map(|(name, one)| Some((name.clone(), one.found.clone()?))).collect()
+        self.interfaces
+            .iter()
+            .filter_map(|(name, one)| Some((name.clone(), one.found.clone()?)))
+            .collect_map()
     }
 
     /// Whether this is a bridge of Docker or Podman, with any name.

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use crate::compact::CompactSort;
 use crate::packet::LOOPBACK;
 use crate::protection::Bridge;
 
@@ -66,7 +67,7 @@ impl Networks {
     pub fn is_isolation(&self, table: &str, chain: &str, mut matches: Vec<Match>) -> bool {
         use Match::{Arriving, Destination, Ipsec, Leaving, NotArriving, Payload, Port, Protocol};
 
-        matches.sort();
+        matches.compact_sort();
         match (table, chain, &matches[..]) {
             // The containers of a network with `icc=false` must not reach each other.
             ("filter", "FORWARD", [Arriving(from), Leaving(to)]) => from == to && self.has_bridge(from),

@@ -15,6 +15,7 @@ use super::published::Published;
 use super::routing::{MAIN_TABLE, RouteKind};
 use super::stable_names::DOCKER_BRIDGES;
 use crate::address::{Family, Ranges, number};
+use crate::compact::CollectMap;
 use crate::host::other_firewalls::ForeignDrop;
 use crate::nat::{Nat, NatAction};
 use crate::packet::{LOOPBACK, Packet, Path, TCP, UDP};
@@ -208,7 +209,7 @@ impl HostNetwork {
             let own = address_ranges(&nets, family);
             (name, if uplinks.contains(&name) { Ranges::union([&own, &internet]) } else { own })
         });
-        by_interface.collect()
+        by_interface.collect_map()
     }
 
     /// For each pattern, the interfaces behind which some of the peers are.

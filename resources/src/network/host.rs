@@ -13,6 +13,7 @@ use super::forward_policy::ForwardPolicy;
 use super::routing::{Route, RouteKind, Routing, interfaces_of};
 use super::translation::{Arrival, Translation};
 use crate::address::Family;
+use crate::compact::CollectMap;
 use crate::host::nat::{NatRule, NatTarget};
 use crate::host::source_nat::SourceRule;
 use crate::nat::Nat;
@@ -131,7 +132,7 @@ impl HostNetwork {
     /// The addresses by interface.
     pub fn addresses(&self) -> BTreeMap<String, Vec<IpAddr>> {
         let addresses = |interface: &Interface| interface.addresses.iter().map(IpNet::addr).collect();
-        self.interfaces.iter().map(|(name, interface)| (name.clone(), addresses(interface))).collect()
+        self.interfaces.iter().map(|(name, interface)| (name.clone(), addresses(interface))).collect_map()
     }
 
     /// Each address with the name of its interface.

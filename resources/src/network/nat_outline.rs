@@ -11,6 +11,7 @@ use ipnet::IpNet;
 
 use super::host::HostNetwork;
 use crate::address::{Family, Range, Ranges, range_of};
+use crate::compact::CompactSort;
 use crate::host::nat::{NatCondition, NatRule};
 
 /// Upper limit for the values in the stored DNAT rules of a host. A port that Docker publishes has about eight.
@@ -174,7 +175,7 @@ fn few_networks(family: Family, nets: &[IpNet]) -> Vec<IpNet> {
 fn few_ranges(ranges: impl Iterator<Item = Range>) -> Vec<Range> {
     let ranges = Ranges::new(ranges);
     let mut gaps = Vec::from_iter(ranges.as_slice().windows(2).map(|pair| (pair[0].1 + 1, pair[1].0 - 1)));
-    gaps.sort_by_key(|(first, last)| last - first);
+    gaps.compact_sort_by_key(|(first, last)| last - first);
     gaps.truncate(gaps.len().saturating_sub(RANGES_MAX - 1));
 
     Ranges::new(ranges.iter().chain(gaps)).iter().collect()

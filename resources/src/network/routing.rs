@@ -7,6 +7,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use crate::address::Family;
+use crate::compact::CompactSort;
 
 /// The number of the table `main`.
 pub const MAIN_TABLE: u32 = 254;
@@ -77,7 +78,7 @@ pub struct RoutingRule {
 impl Routing {
     /// Sorts the routes for lookups. Among routes with the same destinations, the caller must put the preferred one first.
     pub fn new(mut routes: Vec<Route>, rules: Vec<RoutingRule>) -> Routing {
-        routes.sort_by_key(|route| {
+        routes.compact_sort_by_key(|route| {
             (Reverse(route.to.prefix_len()), route.kind != RouteKind::Partial, route.to)
         });
         Routing { routes, rules }

@@ -13,6 +13,7 @@ use super::pods::DNS_CACHE;
 use super::resolvers::RESOLVERS_MAX;
 use super::routing::{Route, RouteKind, Routing};
 use crate::address::Family;
+use crate::compact::{CollectMap, CompactSort};
 use crate::host::other_firewalls::{DOCKER, LIBVIRT};
 use crate::host::source_nat::SourceRule;
 use crate::{REPORTED_ADDRESSES_MAX, is_visible_to_others};
@@ -53,7 +54,7 @@ impl HostNetwork {
 
         // If there are too many interfaces, prefer the uplinks, and then those with an address.
         let uplinks = Family::ALL.map(|family| self.routing.uplinks(family)).concat();
-        listed.sort_by_key(|(name, interface)| {
+        listed.compact_sort_by_key(|(name, interface)| {
             (!uplinks.contains(&name.as_str()), interface.addresses.is_empty())
         });
         let omits_interfaces = self.omits_interfaces || listed.len() > STORED_INTERFACES_MAX;
@@ -65,7 +66,7 @@ impl HostNetwork {
             interface.addresses.truncate(room + 1);
             room -= interface.addresses.len().saturating_sub(1);
         }
-        let interfaces: BTreeMap<String, Interface> = listed.into_iter().collect();
+        let interfaces: BTreeMap<String, Interface> = listed.into_iter().collect_map();
 
         // The routes and the settings for forwarding name only the interfaces that remain.
         let mut routes = self.routing.routes.clone();
@@ -136,11 +137,11 @@ impl HostNetwork {
                 groups.entry(key).or_default().push(route);
             }
         }
-        kept.sort_by_key(|route| !route.is_default());
+        kept.compact_sort_by_key(|route| !route.is_default());
 
         // Merge the largest groups first.
         let mut groups: Vec<Vec<Route>> = groups.into_values().collect();
-        groups.sort_by_key(Vec::len);
+        groups.compact_sort_by_key(Vec::len);
         for group in groups.into_iter().rev() {
             if count > STORED_ROUTES_MAX && group.len() > 1 {
                 count -= group.len() - 1;

@@ -5,6 +5,8 @@
 
 use serde_json::Value;
 
+use crate::compact::CompactSort;
+
 /// One field that this version does not know.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct UnknownField {
@@ -44,7 +46,7 @@ impl UnknownField {
 impl UnknownFields {
     pub(crate) fn new(mut fields: Vec<UnknownField>) -> UnknownFields {
         // Sorted, so that `==` does not depend on the order in which the fields were found.
-        fields.sort_by(|a, b| (&a.parent, &a.name).cmp(&(&b.parent, &b.name)));
+        fields.compact_sort_by(|a, b| (&a.parent, &a.name).cmp(&(&b.parent, &b.name)));
         UnknownFields(fields)
     }
 

@@ -15,6 +15,7 @@ use appliance_host::sockets::connections::established;
 use appliance_protocol::queries::impact::Example;
 use appliance_registry::expanded_change::States;
 use appliance_registry::parallel::MayContinue;
+use appliance_resources::compact::CompactSort;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::{Packet, Path};
 
@@ -149,7 +150,7 @@ pub(crate) fn direction(first: &Packet, network: &HostNetwork) -> Direction {
 fn examples(counts: BTreeMap<(IpAddr, String, bool), usize>) -> Vec<Example> {
     let example = |((from, to, yours), count)| Example { from, to, count, yours };
     let mut examples: Vec<Example> = counts.into_iter().map(example).collect();
-    examples.sort_by_key(|example| Reverse((example.yours, example.count)));
+    examples.compact_sort_by_key(|example| Reverse((example.yours, example.count)));
     examples.truncate(EXAMPLES_MAX);
     examples
 }

@@ -13,6 +13,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use appliance_analysis::tracer::{Delivery, Peer, PreparedPolicy, Question};
 use appliance_protocol::queries::login_check::Login;
 use appliance_resources::Message;
+use appliance_resources::compact::CollectMap;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::packet::{self, CLIENT_PORT, Path, TCP, UDP};
 use appliance_resources::protection::SSH_PORT;
@@ -72,7 +73,7 @@ impl<'a> Fleet<'a> {
         after: &'a PreparedPolicy,
         may_continue: &'a dyn Fn() -> bool,
     ) -> Fleet<'a> {
-        let members = before.member_addresses().collect();
+        let members = before.member_addresses().collect_map();
         Fleet { this_host, before, after, may_continue, ways: Ways::new(before), members, losses: Vec::new() }
     }
 

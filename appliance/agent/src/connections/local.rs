@@ -16,6 +16,7 @@ use appliance_registry::parallel;
 use appliance_registry::policy_cache::changes;
 use appliance_registry::policy_cache::prepared::object_key;
 use appliance_registry::registry::Registry;
+use appliance_resources::compact::CollectMap;
 use appliance_resources::packet::always_open::AlwaysOpen;
 use appliance_resources::{EnforcementState, Kind, NodeReportStatus, ResourceKey, TrialState};
 use appliance_storage::{Key, Revision};
@@ -177,5 +178,5 @@ pub(crate) fn protected_interfaces(report: &NodeReportStatus, changes: &Changes)
     });
     unchanged
         .flat_map(|endpoint| endpoint.interfaces.iter().map(|name| (name.clone(), endpoint.name.clone())))
-        .collect()
+        .collect_map()
 }

@@ -17,6 +17,7 @@ use appliance_host::interfaces::Interfaces;
 use appliance_protocol::queries::login_check::{Login, LoginCheck, Risk};
 use appliance_registry::expanded_change::{ExpandedChange, States};
 use appliance_resources::command::{CommandWarning, WarningReason};
+use appliance_resources::compact::CollectMap;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::network::{Arrival, HostNetwork, is_public};
 use appliance_resources::packet::stage::InterfaceSide;
@@ -265,7 +266,7 @@ impl LoginHost {
             .interfaces
             .iter()
             .map(|(name, interface)| (name.clone(), interface.addresses.iter().copied().collect()))
-            .collect();
+            .collect_map();
         let host = cluster.evaluator_with(&self.name, interfaces, protected);
         Policy { cluster, host, network: cluster.with_own_nat(&self.name, &self.network) }
     }

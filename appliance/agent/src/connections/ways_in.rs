@@ -12,6 +12,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use appliance_analysis::tracer::{Peer, PreparedPolicy};
 use appliance_resources::address::Family;
+use appliance_resources::compact::CompactSort;
 use appliance_resources::host::sites::Visibility;
 use appliance_resources::is_visible_to_others;
 use appliance_resources::nat::{Nat, PortForward};
@@ -131,7 +132,7 @@ impl<'a> Ways<'a> {
             ways.push(Way { rank: Rank::Jump, from, via: server.host, dialed: server.at(&server.addresses) });
         }
 
-        ways.sort_by_key(|way| way.rank);
+        ways.compact_sort_by_key(|way| way.rank);
         ways
     }
 

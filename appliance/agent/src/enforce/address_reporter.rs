@@ -16,6 +16,7 @@ use appliance_dataplane::policy::{NodeSettings, effective_settings};
 use appliance_host::interfaces::{self, Interfaces, Monitor};
 use appliance_registry::changed_keys::{Position, changed_keys};
 use appliance_registry::open_trial;
+use appliance_resources::compact::CollectMap;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::network::is_internal_bridge_address;
 use appliance_resources::node_configuration::is_for_other_node;
@@ -189,8 +190,8 @@ fn needed_addresses(
     };
     let is_wanted = |name: &str| named.contains(name) || named.contains(ANY_INTERFACE);
     let reported = interfaces.iter().filter(|(name, _)| is_wanted(name) && is_host_interface(name));
-    let mut reported: BTreeMap<_, _> =
-        reported.map(|(name, interface)| (name.clone(), interface.addresses.clone())).collect();
+    let mut reported =
+        reported.map(|(name, interface)| (name.clone(), interface.addresses.clone())).collect_map();
 
     // Add those to which the kernel applies an endpoint, for example after a rename.
     endpoints.extend(tried);
@@ -283,7 +284,11 @@ impl AddresslessEndpoints {
             };
         }
         self.position = position;
-        Ok(self.known.values().map(|endpoint| (endpoint.metadata.name.clone(), endpoint.clone())).collect())
+        Ok(self
+            .known
+            .values()
+            .map(|endpoint| (endpoint.metadata.name.clone(), endpoint.clone()))
+            .collect_map())
     }
 }
 
@@ -293,7 +298,7 @@ fn settings(reader: &Reader, node: &str) -> Result<NodeSettings, Fatal> {
     let configurations = configurations
         .iter()
         .map(|configuration| (configuration.metadata.name.clone(), configuration))
-        .collect();
+        .collect_map();
     let key = Key::from(ResourceKey::global(Kind::Node, node).path());
     let own: Option<Node> = reader.get(&key)?.and_then(|record| serde_json::from_slice(&record.value).ok());
     let labels = own.map(|node| node.metadata.labels).unwrap_or_default();

@@ -13,6 +13,7 @@ use appliance_registry::parallel::off_runtime;
 use appliance_registry::policy_cache::prepared;
 use appliance_registry::registry::Registry;
 use appliance_registry::stored;
+use appliance_resources::compact::CollectMap;
 use appliance_resources::{AnyResource, KeptProtection, ResourceKey};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -96,7 +97,9 @@ impl Difference {
     fn of(Replacement { before, after }: &Replacement) -> Difference {
         let value = |changes: &Changes, key| changes.get(key)?.as_ref().map(AnyResource::to_value);
 
-        Difference(before.keys().map(|key| (key.path(), [value(before, key), value(after, key)])).collect())
+        Difference(
+            before.keys().map(|key| (key.path(), [value(before, key), value(after, key)])).collect_map(),
+        )
     }
 
     /// Decodes the objects. `None` if one is not valid, which must be expected because a restricted host can send anything.

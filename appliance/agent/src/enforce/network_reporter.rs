@@ -13,6 +13,7 @@ use appliance_cluster::records::record_store::{self, RecordStoreError};
 use appliance_consensus::transport::RESTRICTED_COMMAND_BYTES_MAX;
 use appliance_host::network::NetworkReader;
 use appliance_registry::stored;
+use appliance_resources::compact::CollectMap;
 use appliance_resources::host::nat::NatRule;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::network::HostNetwork;
@@ -214,7 +215,7 @@ fn real_interfaces(reader: &Reader, report: &NodeReportStatus) -> BTreeMap<Strin
         .iter()
         .filter(|endpoint| endpoint.kind == Kind::HostEndpoint.name())
         .filter_map(differing)
-        .collect()
+        .collect_map()
 }
 
 #[test]

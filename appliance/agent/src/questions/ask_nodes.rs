@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::peers::member_client::RequestError;
+use appliance_resources::compact::CollectMap;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -37,7 +38,9 @@ impl AskNodes {
             return cluster.ask_group(&cluster.client_tls(), PATH, &body, self.time_limit * 2).await;
         }
         let answers = self.send_directly(cluster).await?.into_iter();
-        Ok(answers.filter_map(|(node, answer)| Some((node, serde_json::from_slice(&answer).ok()?))).collect())
+        Ok(answers
+            .filter_map(|(node, answer)| Some((node, serde_json::from_slice(&answer).ok()?)))
+            .collect_map())
     }
 
     /// Sends the question over this member's own connections, so the member must be in the Raft group. The answers are not decoded.
@@ -55,6 +58,6 @@ impl AskNodes {
         Ok(members
             .into_iter()
             .filter_map(|member| Some((member.name, answers.remove(&member.id.0)?)))
-            .collect())
+            .collect_map())
     }
 }

@@ -12,6 +12,7 @@ use appliance_analysis::traffic::{Direction, Filter, Flow, Outcome};
 use appliance_cluster::host;
 use appliance_host::nf_tables::{NfTables, legacy_bans};
 use appliance_host::routes::Routes;
+use appliance_resources::compact::CompactSort;
 use appliance_resources::packet::check::Check;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
@@ -122,6 +123,6 @@ async fn last_drops(traffic: &Traffic, client: IpAddr) -> Vec<Flow> {
     };
 
     let mut drops = Vec::from_iter(recorded.flows.iter().filter(is_wanted).cloned());
-    drops.sort_by_key(|flow| flow.last_seconds_ago);
+    drops.compact_sort_by_key(|flow| flow.last_seconds_ago);
     drops
 }

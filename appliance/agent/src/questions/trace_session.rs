@@ -9,6 +9,7 @@ use std::time::Duration;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_dataplane::test_clock;
 use appliance_protocol::queries::trace::Host;
+use appliance_resources::compact::CollectMap;
 use appliance_resources::packet::live_trace::{Flow, Recording, Reply, TraceCommand};
 use appliance_resources::rule::verdict::Verdict;
 use tokio::time::{Instant, sleep_until};
@@ -124,6 +125,6 @@ async fn ask(cluster: &ClusterHandle, request: TraceRequest) -> BTreeMap<String,
         AskNodes { question: Question::LiveTrace(request), nodes: nodes.clone(), time_limit: REPLY_TIMEOUT };
     ask.send(cluster).await.unwrap_or_else(|error| {
         let reply = Err(format!("cannot ask through the Raft group: {error}"));
-        nodes.into_iter().map(|node| (node, reply.clone())).collect()
+        nodes.into_iter().map(|node| (node, reply.clone())).collect_map()
     })
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_consensus::transport::{TransportStatus, member_cluster};
+use appliance_resources::compact::CompactSort;
 use appliance_resources::packet::always_open::AlwaysOpen;
 use appliance_storage::{Compare, Op};
 use rustls::ClientConfig;
@@ -146,7 +147,7 @@ impl ClusterHandle {
     /// Each address of the APIs of the other members of the Raft group. The leader is the first, because it is known to run.
     fn group_servers(&self) -> Result<Vec<Server>, RecordStoreError> {
         let (mut members, leader) = (self.records.group_local()?, self.records.raft().status().leader);
-        members.sort_by_key(|member| Some(member.id.0) != leader);
+        members.compact_sort_by_key(|member| Some(member.id.0) != leader);
         Ok(members
             .into_iter()
             .filter(|member| member.id != self.member && !member.lacks_api_port())

@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use appliance_resources::compact::CollectMap;
+
 use super::cluster_handle::ClusterHandle;
 use crate::records::MemberId;
 use crate::status::cluster_status::reachable_within;
@@ -55,5 +57,5 @@ fn lost(cluster: &ClusterHandle) -> BTreeMap<MemberId, Duration> {
         .chain(replicas)
         .filter(|(_, silence)| *silence > limit)
         .map(|(id, silence)| (MemberId(id), silence))
-        .collect()
+        .collect_map()
 }

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use appliance_consensus::transport::PeerConnections;
 use appliance_consensus::{ChangeError, GROUP_SIZE, LeaderTask, MemberChange, Pace, Status};
+use appliance_resources::compact::CollectMap;
 use futures_util::{StreamExt, stream};
 
 use crate::members::cluster_handle::ClusterHandle;
@@ -117,7 +118,8 @@ async fn run_once(
     }
 
     // Remove a member that has been one-way for long enough, unless another voter must try it first.
-    findings.one_way = group.one_way().map(|id| (id, findings.one_way.get(&id).unwrap_or(&0) + 1)).collect();
+    findings.one_way =
+        group.one_way().map(|id| (id, findings.one_way.get(&id).unwrap_or(&0) + 1)).collect_map();
     if let Some((id, _)) = findings.one_way.iter().find(|(_, passes)| **passes >= ONE_WAY_PASSES) {
         let is_retry = handed_over.is_some_and(|at| at.elapsed() < HANDOVER_MEMORY);
         let next_leader = if is_retry { None } else { group.second_opinion(*id) };

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 
+use appliance_resources::compact::CompactSort;
 use appliance_storage::{Author, Op};
 
 use crate::members::cluster_handle::ClusterHandle;
@@ -102,7 +103,7 @@ impl Theft {
         same_token.retain(|member| {
             member.token.is_some() && member.token == host.token && member.id != host.member.id
         });
-        same_token.sort_by_key(|member| std::cmp::Reverse(member.joined));
+        same_token.compact_sort_by_key(|member| std::cmp::Reverse(member.joined));
         let same_token = same_token.into_iter().map(|member| member.name).collect();
 
         let mut credentials = cluster.records.list_local::<CredentialRecord>(records::CREDENTIALS)?;
@@ -251,7 +252,7 @@ fn all_known(records: &RecordStore) -> Result<Vec<Known>, RecordStoreError> {
         is_removed: false,
     });
     let mut removed = records.list_local::<RemovedRecord>(records::REMOVED)?;
-    removed.sort_by_key(|tombstone| std::cmp::Reverse(tombstone.revision));
+    removed.compact_sort_by_key(|tombstone| std::cmp::Reverse(tombstone.revision));
     let removed = removed.into_iter().filter_map(|Versioned { key, value, .. }| {
         let RemovedRecord { name, origin, successor, namesake, token, keyless, always_restricted, .. } =
             value;

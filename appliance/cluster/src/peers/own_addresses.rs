@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
+use appliance_resources::compact::CompactSort;
 use appliance_resources::is_visible_to_others;
 use tokio::sync::watch;
 
@@ -168,7 +169,7 @@ fn replace_lost(old: &[Host], assigned: &BTreeSet<IpAddr>, route: Vec<Host>) -> 
     let mut hosts: Vec<Host> = old.iter().filter(is_kept).cloned().collect();
     let kept_versions: Vec<bool> = hosts.iter().map(is_ipv6).collect();
     hosts.extend(route.into_iter().filter(|host| !kept_versions.contains(&is_ipv6(host))));
-    hosts.sort_by_key(is_ipv6);
+    hosts.compact_sort_by_key(is_ipv6);
     (hosts != old).then_some(hosts)
 }
 

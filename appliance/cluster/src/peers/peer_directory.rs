@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_host::network::resolvers;
+use appliance_resources::compact::CollectMap;
 use appliance_resources::packet::always_open::AlwaysOpen;
 use appliance_storage::{Event, Key, Reader, Record, Revision, Watcher};
 use tokio::sync::watch;
@@ -147,7 +148,10 @@ impl Publisher {
     fn publish(&mut self, peers: Peers) {
         let (local, published) = (&self.local, &self.published);
         let others = peers.trusted().filter(|peer| peer.id != local.id);
-        send_if_changed(&published.addresses, others.map(|peer| (peer.id.0, peer.peer.clone())).collect());
+        send_if_changed(
+            &published.addresses,
+            others.map(|peer| (peer.id.0, peer.peer.clone())).collect_map(),
+        );
 
         let is_near = |peer: &&MemberAddresses| {
             !local.site.is_empty() && peer.site == local.site && peer.id != local.id

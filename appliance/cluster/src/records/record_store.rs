@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use appliance_consensus::{ProposeError, Raft, ReadError};
+use appliance_resources::compact::{CollectMap, CompactSort};
 use appliance_storage::{
     Author, Command, Compare, Fatal, Key, Op, Outcome, Reader, Record, Reply, RequestId, Revision, Watcher,
 };
@@ -192,9 +193,9 @@ impl RecordStore {
     pub fn last_removed_local(&self) -> Result<BTreeMap<String, Versioned<RemovedRecord>>, RecordStoreError> {
         let mut removed = self.list_local::<RemovedRecord>(records::REMOVED)?;
         removed.retain(|tombstone| tombstone.value.successor.is_none() && tombstone.value.namesake.is_none());
-        removed.sort_by_key(|tombstone| (tombstone.revision, tombstone.value.at));
+        removed.compact_sort_by_key(|tombstone| (tombstone.revision, tombstone.value.at));
 
-        Ok(removed.into_iter().map(|tombstone| (tombstone.value.name.clone(), tombstone)).collect())
+        Ok(removed.into_iter().map(|tombstone| (tombstone.value.name.clone(), tombstone)).collect_map())
     }
 
     /// Whether the cluster has this feature level, in the state of this member.

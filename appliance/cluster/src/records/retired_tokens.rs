@@ -5,6 +5,7 @@
 
 use std::cmp::Reverse;
 
+use appliance_resources::compact::CompactSort;
 use appliance_storage::{Key, Op};
 
 use crate::records::record_store::{self, RecordStore, RecordStoreError, Versioned};
@@ -58,7 +59,9 @@ pub(crate) fn surplus(records: &RecordStore) -> Result<Vec<Op>, RecordStoreError
     }
 
     let mut retired = records.list_local::<TokenRecord>(RETIRED_TOKENS)?;
-    retired.sort_by_key(|Versioned { value, .. }| Reverse((value.expires - value.created, value.expires)));
+    retired.compact_sort_by_key(|Versioned { value, .. }| {
+        Reverse((value.expires - value.created, value.expires))
+    });
 
     Ok(retired.into_iter().skip(RETIRED_MAX).map(|token| Op::Delete { key: token.key }).collect())
 }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use appliance_resources::compact::CollectMap;
 use appliance_storage::Key;
 use serde::{Deserialize, Serialize};
 
@@ -34,5 +35,5 @@ pub fn key(id: MemberId) -> Key {
 /// All records, in the state of this member.
 pub fn all(store: &RecordStore) -> Result<BTreeMap<MemberId, SilentRecord>, RecordStoreError> {
     let records = store.list_local::<SilentRecord>(SILENT)?;
-    Ok(records.into_iter().map(|record| (record.value.id, record.value)).collect())
+    Ok(records.into_iter().map(|record| (record.value.id, record.value)).collect_map())
 }

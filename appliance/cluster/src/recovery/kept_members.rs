@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use appliance_protocol::snapshot::KeptHost;
+use appliance_resources::compact::CompactSort;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::text;
 use appliance_storage::{Key, SnapshotContents};
@@ -57,7 +58,7 @@ impl KeepMembers {
         let mut hosts =
             Vec::from_iter(hosts.filter_map(|record| records::decode::<MemberRecord>(&record.value).ok()));
         hosts.retain(|host| host.name != node_name && !host.leaving);
-        hosts.sort_by(|one, other| one.name.cmp(&other.name));
+        hosts.compact_sort_by(|one, other| one.name.cmp(&other.name));
         self.check_names(&hosts)?;
 
         hosts.retain(|host| !self.leave_out.contains(&host.name));

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use appliance_resources::compact::CompactSort;
 use appliance_resources::meta::ban_key;
 use appliance_resources::{Kind, ResourceKey, protection};
 use appliance_storage::{Fatal, Key, Reader, Revision};
@@ -230,7 +231,7 @@ fn list(directory: &Path, now: OffsetDateTime) -> Result<Vec<SnapshotName>, File
         }
         names.extend(SnapshotName::parse(&name));
     }
-    names.sort_by_key(|name| (name.at <= now, name.at, name.revision));
+    names.compact_sort_by_key(|name| (name.at <= now, name.at, name.revision));
     Ok(names)
 }
 

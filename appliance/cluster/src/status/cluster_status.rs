@@ -10,6 +10,7 @@ use appliance_consensus::transport::{OutboundState, PeerConnections};
 use appliance_consensus::{Status, StatusReport};
 use appliance_protocol::OpenEnum::Known;
 use appliance_protocol::status::{AbsentHost, Autopilot, ClusterStatus, MemberRole, MemberStatus};
+use appliance_resources::compact::{CollectMap, CompactSort};
 use appliance_resources::{EnforcementState, Message};
 use serde::{Deserialize, Serialize};
 use time::format_description::well_known::Rfc3339;
@@ -104,11 +105,11 @@ impl StatusInputs<'_> {
             recorded.chain(self.raft.group().map(MemberId)).chain([self.own]).collect();
         let quorum = self.raft.has_quorum() && !self.removed;
         let records: BTreeMap<MemberId, &MemberRecord> =
-            self.records.iter().map(|record| (record.id, record)).collect();
+            self.records.iter().map(|record| (record.id, record)).collect_map();
         let mut members: Vec<MemberStatus> =
             ids.into_iter().map(|id| self.member(id, records.get(&id).copied())).collect();
         let alarms_of_members = self.alarms_of_members(&members, quorum);
-        members.sort_by(|a, b| a.name.cmp(&b.name).then(a.id.cmp(&b.id)));
+        members.compact_sort_by(|a, b| a.name.cmp(&b.name).then(a.id.cmp(&b.id)));
 
         let mut status = ClusterStatus {
             cluster: self.cluster.to_owned(),

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use appliance_consensus::{NodeReport as ReceivedReport, Roles};
 use appliance_dataplane::policy::with_default_settings;
+use appliance_resources::compact::CollectMap;
 use appliance_resources::host::state::{GapKind, HostState};
 use appliance_resources::{
     AnyResource, EndpointReport, EndpointState, EnforcementState, Kind, LostChanges, LostRules, Message,
@@ -262,7 +263,7 @@ impl NodeReports {
             connected: report.disconnected_since().is_none(),
             age_ms: milliseconds(report.disconnected_since().unwrap_or(report.received).elapsed()),
         };
-        lock(&self.received).latest.iter().map(|(id, report)| (*id, host(report))).collect()
+        lock(&self.received).latest.iter().map(|(id, report)| (*id, host(report))).collect_map()
     }
 
     /// Whether a node has lost its connection since its last report.

@@ -4,6 +4,7 @@
 
 use appliance_analysis::evaluator::Changes;
 use appliance_planner::plan::{ObjectPlan, Operation, Step};
+use appliance_resources::compact::CollectMap;
 use appliance_resources::{AnyResource, ResourceKey, Status, TrialDeletion, Unknown};
 use appliance_storage::{Op, PastChange, Record};
 use serde_json::Value;
@@ -53,7 +54,7 @@ pub fn of_plan(plan: &ObjectPlan) -> Changes {
         Operation::Put(object) => (step.key.clone(), Some(object.clone())),
         _ => (step.key.clone(), None),
     };
-    plan.changes().filter(|step| kinds().any(|kind| kind == step.key.kind)).map(change).collect()
+    plan.changes().filter(|step| kinds().any(|kind| kind == step.key.kind)).map(change).collect_map()
 }
 
 /// The objects that a write changes.
@@ -66,5 +67,5 @@ pub fn of_write(ops: &[Op]) -> Changes {
             Op::Get { .. } => None,
         }
     };
-    ops.iter().filter_map(change).collect()
+    ops.iter().filter_map(change).collect_map()
 }

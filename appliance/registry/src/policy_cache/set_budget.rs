@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use appliance_analysis::evaluator::Changes;
 use appliance_dataplane::policy::LOOKUP_COST;
 use appliance_dataplane::policy::set_cost::{self, Cost, SetUse, Totals};
+use appliance_resources::compact::CollectMap;
 use appliance_resources::{AnyResource, ResourceKey, Status};
 use appliance_storage::{Fatal, Key, Op, Reader};
 
@@ -51,7 +52,7 @@ impl SetBudget {
                 Op::Get { .. } => None,
             }
         };
-        self.check(reader, ops.iter().filter_map(changed).collect()).await
+        self.check(reader, ops.iter().filter_map(changed).collect_map()).await
     }
 
     /// Checks a change that a client asks about.
@@ -60,7 +61,7 @@ impl SetBudget {
             Some(object) => (key.clone(), Changed::Decoded(Arc::new(SetUse::of(object)))),
             None => (key.clone(), Changed::Deleted),
         };
-        self.check(reader, changes.iter().filter(|(key, _)| has_cost(key)).map(changed).collect()).await
+        self.check(reader, changes.iter().filter(|(key, _)| has_cost(key)).map(changed).collect_map()).await
     }
 
     async fn check(&self, reader: &Reader, changes: BTreeMap<ResourceKey, Changed>) -> Result<(), ApiError> {

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use appliance_dataplane::policy::{NodeSettings, effective_settings};
+use appliance_resources::compact::CollectMap;
 use appliance_resources::kinds::host_endpoint::{ANY_INTERFACE, PROTECTED};
 use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
 use appliance_resources::packet::LOOPBACK;
@@ -116,7 +117,7 @@ impl<'a> HostSettings<'a> {
             let labels: Labels = object.map(|node| node.metadata.labels).unwrap_or_default();
             let by_name =
                 all.iter().map(|configuration| (configuration.metadata.name.clone(), configuration));
-            effective_settings(&by_name.collect(), node, &labels)
+            effective_settings(&by_name.collect_map(), node, &labels)
         }))
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use appliance_cluster::records::{self, reported_addresses};
+use appliance_resources::compact::{CollectMap, CompactSort};
 use appliance_resources::{AnyResource, Kind, ReportedAddresses, ResourceKey, Unknown};
 use appliance_storage::{Key, Op, Reader};
 use serde::de::DeserializeOwned;
@@ -33,7 +34,7 @@ impl<'a> Objects<'a> {
         };
         Objects {
             reader,
-            unstored: unstored.iter().filter_map(change).collect(),
+            unstored: unstored.iter().filter_map(change).collect_map(),
             labelled: ObjectCache::default(),
         }
     }
@@ -111,7 +112,7 @@ impl<'a> Objects<'a> {
             for (key, value) in self.unstored_of(kind) {
                 all.extend(value.and_then(decode::<T>).map(|object| (key.clone(), object.into())));
             }
-            all.sort_by(|(one, _), (other, _)| one.cmp(other));
+            all.compact_sort_by(|(one, _), (other, _)| one.cmp(other));
         }
         all.into_iter().map(|(_, object)| object).collect()
     }

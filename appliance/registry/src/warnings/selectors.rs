@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use appliance_dataplane::policy::{address_selector, endpoint_selector};
+use appliance_resources::compact::CollectMap;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::selector::Restriction;
 use appliance_resources::{
@@ -196,7 +197,7 @@ impl<'a> Matcher<'a> {
         let read = || {
             let profiles = self.objects.labelled(Kind::Profile, OBJECTS_MAX)?;
             let profiles =
-                profiles.into_iter().map(|profile| (profile.metadata.name.clone(), profile)).collect();
+                profiles.into_iter().map(|profile| (profile.metadata.name.clone(), profile)).collect_map();
             self.read([Kind::HostEndpoint, Kind::WorkloadEndpoint], &profiles)
         };
         self.endpoints.get_or_init(read).as_deref()

@@ -11,6 +11,7 @@ use appliance_cluster::records::{ABSENT, MEMBERS, NETWORKS, OPEN_TRIAL, author};
 use appliance_consensus::{LeaderTask, Pace};
 use appliance_planner::sites;
 use appliance_planner::source::Source;
+use appliance_resources::compact::CollectMap;
 use appliance_resources::host::sites::SET_PREFIX;
 use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::{Key, Reader, Revision};
@@ -68,7 +69,7 @@ pub(crate) fn add_following(registry: &Registry, changes: &mut Changes) -> Resul
     if endpoints.peek().is_none() {
         return Ok(());
     }
-    let endpoints = endpoints.map(|(key, endpoint)| (key.clone(), endpoint.clone())).collect();
+    let endpoints = endpoints.map(|(key, endpoint)| (key.clone(), endpoint.clone())).collect_map();
     let source = StoreSource::new(registry)?.with_changes(endpoints);
 
     // Refresh each set that is stored or written, as if the changes of the endpoints were in force.

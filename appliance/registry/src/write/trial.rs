@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use appliance_cluster::records::record_store::{self, Versioned};
 use appliance_cluster::records::{OPEN_TRIAL, Other};
 use appliance_planner::plan::manifest;
+use appliance_resources::compact::{CollectMap, CompactSort};
 use appliance_resources::{
     AnyResource, Kind, Message, ResourceKey, Status, Trial, TrialDecision, TrialPhase, TrialStatus,
 };
@@ -126,7 +127,7 @@ impl Write<'_> {
             name: name.clone(),
             started_by: trial.status.started_by.clone(),
             duration_ms: u64::try_from(trial.spec.duration().as_millis()).unwrap_or(u64::MAX),
-            objects: revisions.collect(),
+            objects: revisions.collect_map(),
             absent: hosts.absent.clone(),
             protects: hosts.protects.clone(),
             leaves_nodes: !self.labels_nodes,
@@ -159,7 +160,7 @@ impl Write<'_> {
     fn surplus_trials(&self) -> Result<Vec<Key>, ApiError> {
         let (_, mut trials) =
             self.registry.reader().list(&Key::from(ResourceKey::prefix(Kind::Trial, None)))?;
-        trials.sort_by_key(|trial| std::cmp::Reverse(trial.create_revision));
+        trials.compact_sort_by_key(|trial| std::cmp::Reverse(trial.create_revision));
 
         // Keep the newest trials that fit, and leave room for the next one.
         let (mut kept, mut bytes) = (0, 0);

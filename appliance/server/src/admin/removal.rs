@@ -11,6 +11,7 @@ use appliance_cluster::records::{self, MemberId, MemberRecord, RemovedRecord, si
 use appliance_protocol::members::{MemberName, Removal, Removed, RemovedHost};
 use appliance_registry::error::ApiError;
 use appliance_registry::planner_source::labels_of_host;
+use appliance_resources::compact::CompactSort;
 use appliance_resources::{Kind, Message, ResourceKey, Status};
 use appliance_storage::Key;
 use bytes::Bytes;
@@ -90,7 +91,7 @@ fn select(cluster: &ClusterHandle, request: &Removal) -> Result<Vec<(MemberRecor
     if request.purge {
         hosts.extend(removed_earlier(cluster, request, &hosts)?);
     }
-    hosts.sort_by(|one, other| one.name.cmp(&other.name));
+    hosts.compact_sort_by(|one, other| one.name.cmp(&other.name));
 
     // If the request names hosts, keep only those.
     let mut named = Vec::new();

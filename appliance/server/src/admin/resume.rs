@@ -12,6 +12,7 @@ use appliance_cluster::status::lost_changes;
 use appliance_cluster::status::node_reports::HostStatus;
 use appliance_protocol::members::{Done, Resume, ResumePreview};
 use appliance_registry::error::{ApiError, unavailable};
+use appliance_resources::compact::{CollectMap, CompactSort};
 use appliance_resources::protection::{FORWARD, OUTGOING};
 use appliance_resources::text::printable;
 use appliance_resources::{KeptProtection, LostChanges, LostRules, Message};
@@ -36,7 +37,7 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         preview.lost = losses
             .into_iter()
             .map(|(host, lost)| (host.name, printable(&lost.allowed).to_string()))
-            .collect();
+            .collect_map();
         preview.awaited = awaited(api)?;
         return Ok(response::json(StatusCode::OK, &preview));
     }
@@ -99,7 +100,7 @@ async fn reports(api: &Api) -> Result<Vec<(MemberRecord, HostStatus)>, ApiError>
         .ok_or_else(|| unavailable("the leader does not answer, so nothing was changed; try again"))?;
 
     let mut members = cluster.records.members_local()?;
-    members.sort_by(|one, other| one.name.cmp(&other.name));
+    members.compact_sort_by(|one, other| one.name.cmp(&other.name));
     Ok(members
         .into_iter()
         .filter_map(|member| reports.remove(&member.id).map(|report| (member, report)))
@@ -145,7 +146,7 @@ fn preview(held: &[(MemberRecord, LostChanges)]) -> ResumePreview {
     let hosts = Vec::from_iter(held.iter().map(|(member, _)| member.name.as_str()));
     let known = held.iter().filter(|(_, lost)| !lost.opens.is_empty());
     let opens = known.map(|(member, lost)| (member.name.clone(), printable(&lost.opens)));
-    ResumePreview::new(&hosts, opens.collect())
+    ResumePreview::new(&hosts, opens.collect_map())
 }
 
 /// Lets one held host follow the cluster again, and returns its line of the response.

@@ -15,6 +15,7 @@ use appliance_registry::error::ApiError;
 use appliance_registry::planner_source;
 use appliance_registry::policy_cache::prepared;
 use appliance_resources::Kind;
+use appliance_resources::compact::CollectMap;
 use appliance_resources::expiry::EARLIEST;
 use appliance_resources::protection::endpoint_key;
 use appliance_storage::Key;
@@ -80,7 +81,7 @@ async fn named_hosts(api: &Api, call: &Call<'_>, protect: &Protect) -> Result<Ho
     if protect.searches_ssh() || protect.names_interfaces() {
         return ssh_search::ask(api, call, names, protect.searches_ssh()).await;
     }
-    Ok(names.into_iter().map(|name| (name, SshSearch::default())).collect())
+    Ok(names.into_iter().map(|name| (name, SshSearch::default())).collect_map())
 }
 
 /// Returns all members for a rules file. Only those that get their first protection are asked for their SSH ports, so a host that is

@@ -11,6 +11,7 @@ use appliance_cluster::records::MemberId;
 use appliance_cluster::records::feature_level::SILENT_HOSTS;
 use appliance_protocol::enforcement::LagCause;
 use appliance_registry::bans;
+use appliance_resources::compact::CollectMap;
 use appliance_storage::{Reader, Revision};
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -66,7 +67,9 @@ pub(super) async fn run(cluster: &ClusterHandle, copy: watch::Sender<Revisions>)
 
         let Some((leader, hosts)) = ask_leader(cluster).await else { continue };
 
-        copy.send_replace(hosts.iter().filter_map(|(id, report)| Some((*id, enforced(report)?))).collect());
+        copy.send_replace(
+            hosts.iter().filter_map(|(id, report)| Some((*id, enforced(report)?))).collect_map(),
+        );
 
         // The copy is current if the leader's own report has the last change, or lacks it for a reason that waiting does not remove.
         let is_current = hosts

@@ -16,6 +16,7 @@ use appliance_registry::parallel::{self, MayContinue};
 use appliance_registry::policy_cache::prepared::{self, CachedPolicy};
 use appliance_registry::registry::Registry;
 use appliance_registry::{bans, stored};
+use appliance_resources::compact::CollectMap;
 use appliance_resources::expiry::Time;
 use appliance_resources::{AnyResource, Kind, ResourceKey, TrialPhase, TrialSpec};
 use appliance_storage::{Event, Fatal, Reader, Record, Revision};
@@ -43,7 +44,7 @@ pub(super) async fn raised_revisions(
     hosts: Vec<Standing>,
     last: u64,
 ) -> Result<BTreeMap<String, u64>, ApiError> {
-    let mut raised = BTreeMap::from_iter(hosts.iter().map(|host| (host.lag.name.clone(), last)));
+    let mut raised = hosts.iter().map(|host| (host.lag.name.clone(), last)).collect_map();
 
     let lagging = search(registry, hosts, last, last).await?;
     raised.extend(lagging.iter().filter_map(|host| Some((host.lag.name.clone(), host.up_to_date?))));

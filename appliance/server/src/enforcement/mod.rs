@@ -23,6 +23,7 @@ use appliance_cluster::records::SILENT;
 use appliance_protocol::enforcement::{Enforcement, EnforcementQuery, LagCause, LaggingHost};
 use appliance_registry::error::ApiError;
 use appliance_registry::registry::Registry;
+use appliance_resources::compact::CompactSort;
 use appliance_resources::host::state::GapKind;
 use appliance_storage::Key;
 use http::StatusCode;
@@ -110,7 +111,7 @@ async fn decide(
             missing_modules.insert(host.lag.name.clone(), gaps);
         }
     }
-    lagging.sort_by(|one, other| one.name.cmp(&other.name));
+    lagging.compact_sort_by(|one, other| one.name.cmp(&other.name));
     lagging.dedup_by(|one, other| one.name == other.name);
 
     // The affected hosts that cannot save their rules for the next boot.

@@ -16,6 +16,7 @@ use appliance_cluster::status::node_reports::HostStatus;
 use appliance_consensus::{LeaderTask, Pace};
 use appliance_registry::error::ApiError;
 use appliance_registry::registry::Registry;
+use appliance_resources::compact::CollectMap;
 use appliance_storage::Op;
 use tokio::sync::watch;
 
@@ -86,7 +87,7 @@ impl Delays {
     /// because thousands of members need some time to reach a new leader.
     fn count_unreported(&mut self, ids: impl IntoIterator<Item = MemberId>) {
         let passes = |id| self.unreported.get(&id).map_or(1, |passes| passes.saturating_add(1));
-        let mut unreported = BTreeMap::from_iter(ids.into_iter().map(|id| (id, passes(id))));
+        let mut unreported = ids.into_iter().map(|id| (id, passes(id))).collect_map();
 
         let has_first_report = self.unreported.keys().any(|id| !unreported.contains_key(id));
         if has_first_report {

@@ -8,6 +8,7 @@ use appliance_agent::questions::ask_nodes::{AskNodes, QUESTION_BYTES_MAX};
 use appliance_cluster::records::feature_level::{self, REPLICAS};
 use appliance_protocol::queries::impact::{Connections, NodeConnections, UnknownNode};
 use appliance_registry::error::ApiError;
+use appliance_resources::compact::{CollectMap, CompactSort};
 
 use crate::api::Api;
 use crate::call::Call;
@@ -46,7 +47,7 @@ pub(super) async fn ask(
         let answer = answers.as_ref()?.get(node).cloned();
         answer.unwrap_or_else(|| Err(format!("did not answer within {}s", time_limit.as_secs())))
     };
-    Ok(nodes.iter().map(|node| (node.clone(), reply(node).unwrap_or_else(unanswered))).collect())
+    Ok(nodes.iter().map(|node| (node.clone(), reply(node).unwrap_or_else(unanswered))).collect_map())
 }
 
 pub(super) fn unanswered(reason: String) -> Found {
@@ -66,7 +67,7 @@ pub(super) fn summary(answers: &BTreeMap<String, Found>) -> Connections {
         }
     }
 
-    all.nodes.sort_by_key(|node| !node.examples.iter().any(|example| example.yours));
+    all.nodes.compact_sort_by_key(|node| !node.examples.iter().any(|example| example.yours));
     all
 }
 

@@ -26,6 +26,7 @@ use appliance_registry::error::ApiError;
 use appliance_registry::expanded_change::ExpandedChange;
 use appliance_registry::policy_cache::changes;
 use appliance_registry::{expired_protection, local_rules, open_trial, spared};
+use appliance_resources::compact::CollectMap;
 use appliance_resources::host::drop_problem::with_predicted;
 use appliance_resources::host::sites::Visibility;
 use appliance_resources::host::state::{GapKind, HostState, Protection};
@@ -208,7 +209,7 @@ fn kubernetes_advice(policy: &Policy<'_>, replies: &BTreeMap<String, ServicesRep
     let advice = KubernetesAdvice::new(
         policy.before_preview,
         policy.changed,
-        &inventories.collect(),
+        &inventories.collect_map(),
         policy.may_continue,
     );
     advice.map(|advice| advice.messages).unwrap_or_default()

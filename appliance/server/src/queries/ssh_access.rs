@@ -10,6 +10,7 @@ use appliance_analysis::tracer::PreparedPolicy;
 use appliance_planner::protect::SshSearch;
 use appliance_registry::error::ApiError;
 use appliance_registry::write::guard;
+use appliance_resources::compact::CollectMap;
 use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::packet::TCP;
@@ -78,7 +79,7 @@ pub(crate) fn hosts_losing_forwards(
         (host.clone(), search.found.iter().copied().chain(search.session).collect())
     };
 
-    narrowed_behind_forwards(before, after, &members.iter().map(found).collect(), may_continue)
+    narrowed_behind_forwards(before, after, &members.iter().map(found).collect_map(), may_continue)
 }
 
 /// Those of the `members` at which the change takes SSH from a client. A host also counts if its comparison reaches a limit.
@@ -140,5 +141,5 @@ fn settings(policy: &PreparedPolicy) -> BTreeMap<String, Ssh> {
         }
         _ => None,
     };
-    policy.of_kind(Kind::FelixConfiguration).filter_map(of_host).collect()
+    policy.of_kind(Kind::FelixConfiguration).filter_map(of_host).collect_map()
 }

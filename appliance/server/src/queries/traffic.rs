@@ -18,6 +18,7 @@ use appliance_analysis::traffic::{
 use appliance_protocol::queries::QueryKind;
 use appliance_protocol::queries::traffic::{Suggestion, SuggestionRequest, TrafficRequest, TrafficStatus};
 use appliance_registry::error::ApiError;
+use appliance_resources::compact::CollectMap;
 use appliance_resources::expiry::Time;
 use appliance_resources::protection::Outgoing;
 use appliance_resources::rule_text::selector_text;
@@ -272,7 +273,7 @@ async fn listening(api: &Api, nodes: BTreeSet<String>) -> Listening {
         reply.services.iter().map(|service| (service.protocol, service.port)).collect()
     };
 
-    replies.into_iter().map(|(host, reply)| (host, ports(reply))).collect()
+    replies.into_iter().map(|(host, reply)| (host, ports(reply))).collect_map()
 }
 
 /// The names of all members.

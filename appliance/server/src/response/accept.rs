@@ -5,6 +5,7 @@
 
 use appliance_registry::error::ApiError;
 use appliance_resources::Status;
+use appliance_resources::compact::CompactSort;
 
 /// Which part of an object the response contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -128,7 +129,7 @@ impl<'h> Alternative<'h> {
 
 fn alternatives(header: &str) -> Vec<Alternative<'_>> {
     let mut all: Vec<_> = header.split(',').map(Alternative::read).filter(|a| a.quality > 0).collect();
-    all.sort_by_key(|alternative| std::cmp::Reverse(alternative.quality));
+    all.compact_sort_by_key(|alternative| std::cmp::Reverse(alternative.quality));
     all
 }
 

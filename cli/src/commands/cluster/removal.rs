@@ -3,6 +3,7 @@
 use appliance_protocol::admin_plan::AdminChange;
 use appliance_protocol::members::{MemberChange, MemberName, Removal, Removed, RemovedHost};
 use appliance_resources::Message;
+use appliance_resources::compact::CollectMap;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 
 use super::args::MemberRemove;
@@ -35,7 +36,7 @@ async fn remove_several(args: &MemberRemove, env: &mut Environment) -> Result<Ex
     let client = env.client()?;
     let request = Removal {
         hosts: args.members.clone(),
-        labels: args.labels.iter().cloned().collect(),
+        labels: args.labels.iter().cloned().collect_map(),
         silent_for_seconds: args.silent_for.map(|silence| silence.as_secs()),
         keeps_voters: args.members.is_empty(),
         purge: args.purge,

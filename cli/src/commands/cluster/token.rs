@@ -4,6 +4,7 @@ use appliance_protocol::credentials::{IssuedToken, List, Revoke, TokenInfo, Toke
 use appliance_protocol::path;
 use appliance_protocol::request::Request;
 use appliance_resources::Message;
+use appliance_resources::compact::CollectMap;
 
 use super::args::{Token, TokenCreate};
 use super::{administer, get, print_revocation, released};
@@ -95,7 +96,7 @@ async fn create(args: &TokenCreate, env: &mut Environment) -> Result<ExitStatus,
         description: args.description.clone().unwrap_or_default(),
         restricted: args.restricted,
         node_name: args.node_name.clone(),
-        labels: args.labels.iter().cloned().collect(),
+        labels: args.labels.iter().cloned().collect_map(),
         protect: spec_of_token(&args.protect, env)?,
         ephemeral_seconds: args.ephemeral.map(|silence| silence.as_secs()),
     };

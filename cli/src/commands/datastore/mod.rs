@@ -9,6 +9,7 @@ mod import;
 #[cfg(fuzzing)]
 pub use self::import::read_export;
 
+use appliance_resources::compact::CompactSort;
 use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
 use appliance_resources::{Kind, ResourceKey, yaml};
 use serde_json::{Value, json};
@@ -76,7 +77,7 @@ async fn export(client: &Client) -> Result<String, CommandError> {
             .into());
     }
     let mut kinds = Kind::ALL.to_vec();
-    kinds.sort_by_key(|kind| *kind != Kind::Tier);
+    kinds.compact_sort_by_key(|kind| *kind != Kind::Tier);
     let mut documents = Vec::new();
     for kind in kinds.into_iter().filter(|kind| kind.is_stored()) {
         let list = match client.get(&collection_path(kind, None)).await {

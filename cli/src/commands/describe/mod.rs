@@ -8,6 +8,7 @@ mod addresses;
 mod enforcement;
 mod relations;
 
+use appliance_resources::compact::CompactSort;
 use appliance_resources::{Kind, ResourceKey, yaml};
 use serde_json::Value;
 
@@ -124,7 +125,7 @@ async fn describe(reader: &Reader, target: &ResourceKey) -> Result<String, Clien
         });
         // This table has one row per node, so drop the first column, which is the endpoint.
         let mut hosts: Vec<_> = hosts.map(|mut row| row.split_off(1)).collect();
-        hosts.sort();
+        hosts.compact_sort();
         hosts.dedup_by(|a, b| a[0] == b[0]);
         return Ok(text + &table("Enforced by", &["NODE", "ENFORCED", "REVISION", "REASON"], hosts));
     }

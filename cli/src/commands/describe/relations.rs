@@ -1,6 +1,7 @@
 //! Finds the related objects for `describe`: the endpoints that a policy or a profile selects, the policies that use a network set, and the
 //! policies of a tier.
 
+use appliance_resources::compact::{CollectMap, CompactSort};
 use appliance_resources::{Kind, Labels, Selector};
 use serde_json::Value;
 
@@ -117,7 +118,7 @@ pub(super) fn policies_of_tier(policies: &Objects, tier: &Value) -> Vec<Vec<Stri
     let order = |policy: &Value| policy.pointer("/spec/order").and_then(Value::as_f64);
     let in_tier = |(_, policy): &&(Kind, Value)| text(policy, "/spec/tier") == object::name(tier);
     let mut found: Vec<_> = policies.iter().filter(in_tier).collect();
-    found.sort_by(|(_, a), (_, b)| {
+    found.compact_sort_by(|(_, a), (_, b)| {
         // Without an order, a policy is the last.
         let orders = [a, b].map(|policy| order(policy).unwrap_or(f64::INFINITY));
         orders[0].total_cmp(&orders[1]).then_with(|| object::name(a).cmp(object::name(b)))
@@ -139,7 +140,7 @@ fn labels_of(endpoint: &Value, profiles: &Objects) -> Labels {
 
 fn labels(object: &Value, pointer: &str) -> Labels {
     let labels = object.pointer(pointer).and_then(Value::as_object).into_iter().flatten();
-    labels.map(|(name, value)| (name.clone(), value.as_str().unwrap_or_default().to_string())).collect()
+    labels.map(|(name, value)| (name.clone(), value.as_str().unwrap_or_default().to_string())).collect_map()
 }
 
 /// A selector that this version cannot parse matches nothing. The node that enforces it reports the reason.

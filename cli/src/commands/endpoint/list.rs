@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use appliance_protocol::OpenEnum::{self, Known};
+use appliance_resources::compact::{CollectMap, CompactSort};
 use appliance_resources::{EndpointState, Kind, ResourceKey};
 use serde_json::Value;
 
@@ -105,7 +106,7 @@ fn workload_endpoint(object: &Value, states: &States) -> Endpoint {
 /// Collects the states of all endpoints from the NodeReports.
 fn states(reports: &[Value]) -> States {
     let entries = reports.iter().flat_map(|report| NodeReport::read(report).endpoints);
-    entries.map(|entry| (entry.id(), entry.state)).collect()
+    entries.map(|entry| (entry.id(), entry.state)).collect_map()
 }
 
 /// The reported state in the words of the Python calicoctl. Without a report, a HostEndpoint is `unknown`. A
@@ -125,7 +126,8 @@ fn state(kind: Kind, object: &Value, states: &States) -> String {
 fn networks(object: &Value, pointer: &str) -> Vec<String> {
     let mut networks: Vec<String> =
         strings(object, pointer).iter().map(|address| as_network(address)).collect();
-    networks.sort_by_key(|network| network.split('/').next().and_then(|ip| ip.parse::<IpAddr>().ok()));
+    networks
+        .compact_sort_by_key(|network| network.split('/').next().and_then(|ip| ip.parse::<IpAddr>().ok()));
     networks
 }
 

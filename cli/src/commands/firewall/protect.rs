@@ -5,6 +5,7 @@
 use appliance_protocol::queries::exposure::{ExposureRequest, ExposureStatus};
 use appliance_protocol::queries::impact::ImpactRequest;
 use appliance_resources::command::{CommandSpec, CommandStatus, ProtectSpec, UnprotectSpec};
+use appliance_resources::compact::CollectMap;
 use appliance_resources::{Kind, Message};
 
 use super::post::is_import;
@@ -28,7 +29,7 @@ pub(super) fn spec(args: &Protect, allowed: Resolved) -> ProtectSpec {
     ProtectSpec {
         hosts: if_given(&args.hosts),
         all: args.all,
-        labels: args.labels.iter().cloned().collect(),
+        labels: args.labels.iter().cloned().collect_map(),
         observe: args.observe,
         ..options_spec(&args.options, allowed)
     }

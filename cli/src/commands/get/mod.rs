@@ -9,6 +9,7 @@ mod watch_state;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
+use appliance_resources::compact::CompactSort;
 use appliance_resources::kinds::tier::DEFAULT_TIER_ORDER;
 use appliance_resources::{Column, Kind, Message, ResourceKey, yaml};
 use serde_json::{Value, json};
@@ -252,7 +253,7 @@ pub(super) fn sort(list: &mut Value, kind: Kind, by: Option<&str>) {
     let (Some(path), Some(Value::Array(items))) = (path, list.get_mut("items")) else { return };
     let pointer: String = field_path(path).split('.').map(|part| format!("/{part}")).collect();
     // The sort is stable: objects with equal values keep the order of the store.
-    items.sort_by(|a, b| compare(a.pointer(&pointer), b.pointer(&pointer)));
+    items.compact_sort_by(|a, b| compare(a.pointer(&pointer), b.pointer(&pointer)));
 }
 
 /// Sorts numbers before text, and missing values last. The order must be total, otherwise `sort_by` can panic.

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+use appliance_resources::compact::CollectMap;
 use appliance_resources::network::{BridgeFilter, ContainerNetworks, HostNetwork};
 use appliance_resources::protection::FoundBridge;
 
@@ -46,7 +47,7 @@ impl BridgeFacts {
         networks.bridges.extend(self.known.iter().filter_map(|index| names.get(index)).cloned());
         let peers =
             self.peers.iter().filter_map(|(name, peer)| Some((name.clone(), names.get(peer)?.clone())));
-        network.find_bridges(&networks, &peers.collect());
+        network.find_bridges(&networks, &peers.collect_map());
 
         let found = network.found_bridges();
         let with_containers =

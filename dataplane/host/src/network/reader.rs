@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::fd::OwnedFd;
 
+use appliance_resources::compact::CollectMap;
 use appliance_resources::host::nat::NatRule;
 use appliance_resources::host::source_nat::SourceRule;
 use appliance_resources::network::{HostNetwork, Interface};
@@ -110,10 +111,10 @@ impl NetworkReader {
     fn read_interfaces(&mut self) -> io::Result<()> {
         let listed = interfaces::list(&mut Socket::open(None)?)?;
         self.bridges.peers =
-            listed.iter().filter_map(|(name, one)| Some((name.clone(), one.peer?))).collect();
+            listed.iter().filter_map(|(name, one)| Some((name.clone(), one.peer?))).collect_map();
 
         let bridges = listed.iter().filter(|(_, one)| one.kind == "bridge");
-        self.bridges.options = bridges.map(|(name, one)| (name.clone(), one.bridge_options)).collect();
+        self.bridges.options = bridges.map(|(name, one)| (name.clone(), one.bridge_options)).collect_map();
 
         let mut earlier = std::mem::take(&mut self.network.interfaces);
         let mut earlier_names = std::mem::take(&mut self.names);

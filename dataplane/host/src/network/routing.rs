@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use appliance_resources::compact::CompactSort;
 use appliance_resources::is_link_local_v6;
 use appliance_resources::is_visible_to_others;
 use appliance_resources::network::{HostNetwork, MAIN_TABLE, Route, RouteKind, Routing, RoutingRule};
@@ -73,7 +74,7 @@ pub(super) fn read(network: &HostNetwork, names: &BTreeMap<u32, String>) -> io::
             Some(messages) => {
                 let mut entries: Vec<Entry<'_>> =
                     messages.iter().filter_map(|bytes| Entry::parse(bytes, any)).collect();
-                entries.sort_by_key(|entry| (entry.number(PRIORITY), entry.table));
+                entries.compact_sort_by_key(|entry| (entry.number(PRIORITY), entry.table));
                 routes.extend(entries.iter().filter_map(|entry| entry.route(network, names)));
             }
             // The host has too many routes to read.

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::address::Family;
+use appliance_resources::compact::CompactSort;
 
 use super::expression::Expression;
 use super::fields::InterfaceNames;
@@ -141,7 +142,7 @@ impl Ruleset {
             bases.extend(at_hook.map(|(name, chain)| BaseChain { table, name, chain }));
         }
 
-        bases.sort_by_key(|base| base.chain.place.map(|(_, priority)| priority));
+        bases.compact_sort_by_key(|base| base.chain.place.map(|(_, priority)| priority));
         bases
     }
 

@@ -8,6 +8,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use appliance_resources::compact::CollectMap;
 use appliance_resources::packet::{TCP, UDP};
 
 /// Where cgroup v2 is mounted: beside cgroup v1, or alone.
@@ -71,7 +72,7 @@ fn programs_in(processes: &Path, hierarchy: &Path) -> BTreeMap<u64, String> {
     }
 
     // The id of a control group is the inode of its folder.
-    named.into_iter().filter_map(|(group, name)| Some((fs::metadata(group).ok()?.ino(), name))).collect()
+    named.into_iter().filter_map(|(group, name)| Some((fs::metadata(group).ok()?.ino(), name))).collect_map()
 }
 
 /// The control group and the name of a process.

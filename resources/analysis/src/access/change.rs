@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::ResourceKey;
 use appliance_resources::address::Ranges;
+use appliance_resources::compact::{CollectMap, CompactSort};
 use serde::{Deserialize, Serialize};
 
 use super::cells::{Place, PortCells, results};
@@ -242,16 +243,17 @@ fn joined(found: Vec<HostGroup>) -> Vec<HostGroup> {
         hosts.sort();
         groups.push(HostGroup { hosts, rows, unchanged, unknown });
     }
-    groups.sort();
+    groups.compact_sort();
     groups
 }
 
 /// Keeps the rows whose ports are open to the same clients at another host too, even if it has another rule or program for them.
 /// Without such a row, "all other ports" would seem to include its ports.
 fn keep_common(rows: &mut Vec<AccessRow>, of_other_host: &[AccessRow]) {
-    let programs = BTreeMap::from_iter(
-        of_other_host.iter().map(|row| ((&row.target.ports, &row.access.admitted), &row.target.program)),
-    );
+    let programs = of_other_host
+        .iter()
+        .map(|row| ((&row.target.ports, &row.access.admitted), &row.target.program))
+        .collect_map();
 
     rows.retain_mut(|row| {
         let Some(program) = programs.get(&(&row.target.ports, &row.access.admitted)) else { return false };

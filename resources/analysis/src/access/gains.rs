@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::address::{Family, Ranges};
+use appliance_resources::compact::CollectMap;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::TCP;
 use appliance_resources::packet::stage::Stage;
@@ -79,7 +80,7 @@ impl Gains {
         // and the addresses of the endpoints are already known.
         gains.add_translated(policies, host, present, focus);
         let interfaces = policies.iter().flat_map(|policy| policy.evaluator_of(host).policed_interfaces());
-        gains.add_translated(policies, host, &assumed_network(interfaces.collect()), focus);
+        gains.add_translated(policies, host, &assumed_network(interfaces.collect_map()), focus);
 
         gains
     }

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use appliance_resources::compact::CollectMap;
 use appliance_resources::host::listener::{Groups, Listener};
 use appliance_resources::is_link_local_v6;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
@@ -133,7 +134,7 @@ impl Inventory {
             inventory.network = stored.without_own_nat();
         } else {
             let interfaces = states.iter().flat_map(|state| state.evaluator_of(host).policed_interfaces());
-            inventory.network = assumed_network(interfaces.collect());
+            inventory.network = assumed_network(interfaces.collect_map());
             inventory.network.forwards_ipv6 = true;
             inventory.network.nat = states[0].foreign_nat(host).cloned().collect();
             inventory.unknown.insert(Unknown::Network);
@@ -161,7 +162,7 @@ impl Inventory {
                 names.insert(&listener.name);
             }
         }
-        programs.into_iter().map(|(number, names)| (number, first_names(names, NAMED_MAX))).collect()
+        programs.into_iter().map(|(number, names)| (number, first_names(names, NAMED_MAX))).collect_map()
     }
 }
 

@@ -10,6 +10,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::address::{Family, Range, Ranges, partition};
+use appliance_resources::compact::CompactSort;
 use ipnet::IpNet;
 
 use super::cells::{Cell, Place, PortCells};
@@ -218,7 +219,7 @@ impl<'a> Namer<'a> {
 fn cover(sets: &[Candidate<'_>], wanted: &Ranges, unwanted: &Ranges) -> (Vec<Group>, Ranges) {
     let found = chosen(sets.iter().copied().filter(|(classes, _)| !classes.overlaps(unwanted)), wanted);
     let mut groups = Vec::from_iter(found.iter().map(|(_, group)| (*group).clone()));
-    groups.sort();
+    groups.compact_sort();
 
     (groups, Ranges::union(found.iter().map(|(classes, _)| *classes)))
 }

@@ -6,6 +6,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use appliance_resources::address::{Family, Range, partition};
+use appliance_resources::compact::CompactSort;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::LOOPBACK;
 use appliance_resources::parse_net;
@@ -75,7 +76,7 @@ impl<'a> Side<'a> {
             }
         }
 
-        sides.sort_by_key(|side| side.interface);
+        sides.compact_sort_by_key(|side| side.interface);
         sides
     }
 

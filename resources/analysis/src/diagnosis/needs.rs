@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use appliance_resources::address::Family;
+use appliance_resources::compact::CollectMap;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::nat::Nat;
 use appliance_resources::network::{ForwardedEnds, HostNetwork, NoPackets, Route};
@@ -88,7 +89,7 @@ struct Search<'a> {
 impl<'a> UnmetNeeds<'a> {
     /// Compares the rules of commands with the networks that the hosts have reported.
     pub fn find(prepared: &'a PreparedPolicy) -> UnmetNeeds<'a> {
-        let networks = prepared.hosts().map(|host| (host, prepared.network(host))).collect();
+        let networks = prepared.hosts().map(|host| (host, prepared.network(host))).collect_map();
         let mut search = Search { networks, lacking: BTreeMap::new(), found: Vec::new() };
 
         // First the needs of NAT. The key is the name of a NAT with one of its needs, and the value is that NAT with its hosts.

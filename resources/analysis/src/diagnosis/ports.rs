@@ -6,6 +6,7 @@ use std::net::IpAddr;
 
 use appliance_resources::address::Family;
 use appliance_resources::command::{CommandWarning, WarningReason};
+use appliance_resources::compact::CompactSort;
 use appliance_resources::host::listener::Listener;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::{LOOPBACK, TCP, UDP};
@@ -219,7 +220,7 @@ fn selected_hosts(prepared: &PreparedPolicy, policy: &AnyResource, own: &str) ->
 
     let mut hosts = Vec::from_iter(prepared.hosts_selected_by(&selector));
     // The own host comes first, so that the limit does not cut it off.
-    hosts.sort_by_key(|host| *host != own);
+    hosts.compact_sort_by_key(|host| *host != own);
     hosts.into_iter().take(HOSTS_MAX).map(str::to_owned).collect()
 }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use appliance_resources::compact::CompactSort;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::packet::always_open::DHCP;
 use appliance_resources::packet::{IGMP, UDP};
@@ -44,7 +45,7 @@ impl Connections {
         // The rows for most ports come first, and make those of DHCP and IGMP redundant.
         if self.0.keys().any(Row::has_most_ports) {
             rows.retain(|(row, _)| !row.ports.iter().all(is_housekeeping));
-            rows.sort_by_key(|(row, _)| !row.has_most_ports());
+            rows.compact_sort_by_key(|(row, _)| !row.has_most_ports());
         }
 
         let mut texts =

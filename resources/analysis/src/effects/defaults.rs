@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use appliance_planner::rule::id::RuleId;
 use appliance_planner::rule_command::RuleCommand;
 use appliance_planner::text::quoted_words;
+use appliance_resources::compact::CompactSort;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::network::{StableEnd, StableNames};
 use appliance_resources::protection::{HOST, configuration_key, host_label};
@@ -135,7 +136,7 @@ impl Guests<'_> {
 
         // In `53,80/tcp`, the protocol would also count for 53, so the ports without one come last.
         rule.ports = Vec::from_iter(self.ports.clone());
-        rule.ports.sort_by_key(|ports| !ports.contains('/'));
+        rule.ports.compact_sort_by_key(|ports| !ports.contains('/'));
 
         Some(Message::from(text + ": ").ctl(RuleCommand::Deny(rule).to_string()))
     }

@@ -8,6 +8,7 @@
 //! * If the verdict changes, has the author named that? Otherwise it is a *side effect*.
 
 use appliance_planner::as_command::is_shared;
+use appliance_resources::compact::CompactSort;
 use appliance_resources::kinds::policy_spec::DEFAULT_TIER;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::stage::Stage;
@@ -104,7 +105,7 @@ impl<'a> Judge<'a> {
             }
         }
 
-        findings.sort();
+        findings.compact_sort();
         findings.dedup();
         findings
     }

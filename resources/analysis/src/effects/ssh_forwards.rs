@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use appliance_resources::address::{Family, partition};
+use appliance_resources::compact::CollectMap;
 use appliance_resources::nat::{Nat, PortForward};
 use appliance_resources::packet::{CLIENT_PORT, Path, TCP, TransportMessage};
 use appliance_resources::protection::{SSH_PORT, Ssh};
@@ -99,8 +100,10 @@ impl<'a> SshForward<'a> {
         }
 
         // The addresses of each member, and the members with each address. The target of a forward is looked up in the latter.
-        let members: BTreeMap<&str, Vec<IpAddr>> =
-            state.member_addresses().map(|(host, known)| (host, with_links(state, host, known))).collect();
+        let members: BTreeMap<&str, Vec<IpAddr>> = state
+            .member_addresses()
+            .map(|(host, known)| (host, with_links(state, host, known)))
+            .collect_map();
         let mut owners: BTreeMap<IpAddr, Vec<&str>> = BTreeMap::new();
         for (host, addresses) in &members {
             for address in addresses.iter().filter(|address| !state.is_only_for_guests(host, **address)) {
@@ -334,5 +337,5 @@ fn ssh_of(state: &PreparedPolicy, host: &str, found: &FoundPorts) -> Ssh {
 }
 
 fn without_own_nat(state: &PreparedPolicy) -> PreparedPolicy {
-    state.with_changes(state.of_kind(Kind::NatPolicy).map(|nat| (nat.key(), None)).collect())
+    state.with_changes(state.of_kind(Kind::NatPolicy).map(|nat| (nat.key(), None)).collect_map())
 }

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use appliance_resources::compact::CollectMap;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::{AnyResource, HostEndpoint, Kind, ResourceKey, WorkloadEndpoint};
 
@@ -93,7 +94,7 @@ fn workloads(host: &Host, settings: &Settings, objects: &Objects) -> BTreeMap<St
             }
         }
     }
-    found.into_iter().map(|(interface, (_, key))| (interface, key)).collect()
+    found.into_iter().map(|(interface, (_, key))| (interface, key)).collect_map()
 }
 
 /// The id of a workload endpoint in Calico: orchestrator, workload and endpoint.

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::address::Family;
+use appliance_resources::compact::CollectMap;
 use appliance_resources::network::{BridgedNetworks, HostNetwork};
 use appliance_resources::packet::{Packet, Path};
 
@@ -32,7 +33,10 @@ impl KernelForwarding {
         let bridges = network.interfaces.iter().filter(|(_, interface)| interface.kind == "bridge");
         let unfiltered = |family| {
             let names = network.unfiltered_bridges(family);
-            (family, names.map(|name| (name.to_owned(), network.bridged_networks(name, family))).collect())
+            (
+                family,
+                names.map(|name| (name.to_owned(), network.bridged_networks(name, family))).collect_map(),
+            )
         };
 
         Some(KernelForwarding {

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use appliance_resources::compact::CollectMap;
 use appliance_resources::{AnyResource, HostEndpoint, Kind, Labels, Links, ReportedAddresses};
 
 use super::objects::Objects;
@@ -26,7 +27,7 @@ impl LinkLocalHosts {
             let AnyResource::HostEndpoint(endpoint) = object else { continue };
             for address in reported.link_local(&endpoint.spec.node) {
                 let labels = objects.host_endpoint_labels(endpoint).into_iter();
-                let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+                let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).collect_map();
                 by_address.entry(address).or_default().push((endpoint.clone(), labels));
             }
         }

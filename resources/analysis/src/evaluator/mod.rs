@@ -51,6 +51,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use appliance_resources::address::{Family, Range, Ranges};
+use appliance_resources::compact::CollectMap;
 use appliance_resources::expiry::Time;
 use appliance_resources::nat::Nat;
 use appliance_resources::packet::{ConnectionState, ICMP, ICMP_V6, Packet, SCTP, TCP};
@@ -264,7 +265,7 @@ impl Evaluator {
 
 fn cluster_with<'a>(objects: impl IntoIterator<Item = &'a AnyResource>) -> ClusterPolicy {
     ClusterPolicy::default()
-        .with_changes(objects.into_iter().map(|object| (object.key(), Some(object.clone()))).collect())
+        .with_changes(objects.into_iter().map(|object| (object.key(), Some(object.clone()))).collect_map())
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use appliance_planner::as_command;
+use appliance_resources::compact::CollectMap;
 use appliance_resources::expiry::Time;
 use appliance_resources::kinds::tier::{DEFAULT_TIER_ORDER, values_without_object};
 use appliance_resources::nat::admission::{self, Keys};
@@ -236,7 +237,7 @@ impl Objects {
 }
 
 fn borrowed(labels: &Labels) -> AllLabels<'_> {
-    labels.iter().map(|(label, value)| (label.as_str(), value.as_str())).collect()
+    labels.iter().map(|(label, value)| (label.as_str(), value.as_str())).collect_map()
 }
 
 fn is_usable(Object { resource, is_usable, .. }: &Object) -> bool {

@@ -1,9 +1,9 @@
 //! Tells whether hosts have the same policy, so that a search needs to visit only one of them. The *outline* of a host has all that its
 //! evaluator would take from the objects, and comparing outlines is much faster than preparing an evaluator for each host.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use appliance_resources::compact::CollectMap;
 use appliance_resources::kinds::felix_configuration::FelixConfigurationSpec;
 use appliance_resources::nat::Nat;
 use appliance_resources::protection::{Scope, configuration_key};
@@ -44,7 +44,7 @@ impl ClusterPolicy {
         let selectors = Vec::from_iter(self.with_distinct_selectors());
         let selects_nodes = objects.configurations().any(|found| found.spec.node_selector.is_some());
 
-        let mut endpoints = BTreeMap::from_iter(hosts.iter().map(|host| (*host, Vec::new())));
+        let mut endpoints = hosts.iter().map(|host| (*host, Vec::new())).collect_map();
         for (key, object) in
             objects.of_kind(Kind::HostEndpoint).chain(objects.of_kind(Kind::WorkloadEndpoint))
         {

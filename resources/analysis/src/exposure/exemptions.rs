@@ -8,6 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use appliance_resources::PolicyType;
 use appliance_resources::address::Family;
+use appliance_resources::compact::CollectMap;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::always_open::DHCP;
@@ -205,7 +206,7 @@ impl<'a> Collector<'a> {
     /// One member stands for all that have the same port.
     fn add_members(&mut self) {
         let members = self.evaluator.always_open().outbound.iter();
-        let by_port: BTreeMap<u16, IpAddr> = members.map(|member| (member.port(), member.ip())).collect();
+        let by_port: BTreeMap<u16, IpAddr> = members.map(|member| (member.port(), member.ip())).collect_map();
 
         for (port, member) in by_port {
             let mut candidate = Candidate::new(Purpose::Cluster, to_port(TCP, port));

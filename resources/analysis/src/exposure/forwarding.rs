@@ -7,6 +7,7 @@ use std::fmt;
 use std::ops::Not;
 
 use appliance_resources::address::Family;
+use appliance_resources::compact::CompactSort;
 use appliance_resources::network::{HostNetwork, StableNames};
 use appliance_resources::packet::{Packet, Path};
 use ipnet::IpNet;
@@ -126,7 +127,7 @@ impl Forwarding {
             };
             sides.retain(|side| kernel_forwards || is_listed_bridge(side));
             // The limit keeps the uplinks first, and then the interfaces with an address.
-            sides.sort_by_key(|side| (!uplinks.contains(&side.interface), side.own.is_unspecified()));
+            sides.compact_sort_by_key(|side| (!uplinks.contains(&side.interface), side.own.is_unspecified()));
             sides.truncate(INTERFACES_MAX);
 
             let pairs = sides.iter().flat_map(|from| sides.iter().map(move |to| (*from, *to)));

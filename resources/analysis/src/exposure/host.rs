@@ -8,6 +8,7 @@ use std::net::IpAddr;
 
 use appliance_planner::as_command;
 use appliance_resources::blocks;
+use appliance_resources::compact::CompactSort;
 use appliance_resources::expiry::Time;
 use appliance_resources::host::state::{GapKind, HostState, Protection};
 use appliance_resources::nat::Nat;
@@ -202,7 +203,7 @@ impl ListedNat {
 
         let mut all = Vec::from_iter(network.own_nat.iter().map(listed));
         // The sort is stable, so a rule with an end stays before the permanent one.
-        all.sort_by(|one, other| one.rule.cmp(&other.rule));
+        all.compact_sort_by(|one, other| one.rule.cmp(&other.rule));
 
         // Entries with the same command and the same end become one, which gets the names of both.
         all.dedup_by(|next, kept| {

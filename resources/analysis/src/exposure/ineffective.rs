@@ -9,6 +9,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
+use appliance_resources::compact::CollectMap;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
 use appliance_resources::network::HostNetwork;
@@ -152,7 +153,7 @@ impl Search<'_> {
             rule.destination.domains.clear();
         }
 
-        let changes = changed.into_iter().map(|(key, object)| (key, Some(object))).collect();
+        let changes = changed.into_iter().map(|(key, object)| (key, Some(object))).collect_map();
         self.policy.with_changes(changes)
     }
 }

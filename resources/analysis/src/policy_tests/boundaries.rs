@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use appliance_resources::address::{ByFamily, Family, range_of};
+use appliance_resources::compact::CompactSort;
 use appliance_resources::{AnyResource, EntityRule, Kind, Port, Rule};
 use ipnet::IpNet;
 
@@ -38,7 +39,7 @@ impl Boundaries {
 
         // The states share their unchanged network sets, so keep each only once.
         let mut sets: Vec<_> = states.iter().flat_map(|state| network_sets(state)).cloned().collect();
-        sets.sort_by_key(Arc::as_ptr);
+        sets.compact_sort_by_key(Arc::as_ptr);
         sets.dedup_by_key(|set| Arc::as_ptr(set));
         sets.extend(lists.into_iter().map(|nets| Arc::new(AddressSet::parse(nets))));
         Boundaries {

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::str::FromStr;
 
 use appliance_resources::address::Family;
+use appliance_resources::compact::CollectMap;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::{AnyResource, Kind, PolicyTestEnd, ResourceKey, Selector, parse_net};
 
@@ -117,8 +118,8 @@ impl<'a> Ends<'a> {
         &self,
         ends: impl Iterator<Item = (Side, &'a PolicyTestEnd)>,
     ) -> BTreeSet<IpAddr> {
-        let different: BTreeMap<_, _> =
-            ends.map(|(side, end)| self.get(side, end)).map(|end| (Rc::as_ptr(&end), end)).collect();
+        let different =
+            ends.map(|(side, end)| self.get(side, end)).map(|end| (Rc::as_ptr(&end), end)).collect_map();
         different.values().flat_map(|end| &end.addresses).copied().collect()
     }
 

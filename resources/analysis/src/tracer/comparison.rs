@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::rc::Rc;
 
+use appliance_resources::compact::CollectMap;
 use appliance_resources::host::nat::NatRule;
 use appliance_resources::network::OWN_NAT_TABLE;
 use appliance_resources::packet::Packet;
@@ -79,7 +80,7 @@ impl<'t> Comparison<'t> {
         Comparison {
             before,
             after,
-            hosts: nodes.map(|node| (node, OnceCell::new())).collect(),
+            hosts: nodes.map(|node| (node, OnceCell::new())).collect_map(),
             addresses: RefCell::default(),
         }
     }

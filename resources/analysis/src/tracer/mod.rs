@@ -40,6 +40,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
+use appliance_resources::compact::CollectMap;
 use appliance_resources::expiry::Time;
 use appliance_resources::host::nat::NatRule;
 use appliance_resources::host::source_nat::SourceRule;
@@ -85,7 +86,7 @@ impl PreparedPolicy {
         reported: &ReportedAddresses,
         members: Vec<Member>,
     ) -> PreparedPolicy {
-        let objects = objects.into_iter().map(|object| (object.key(), Some(object))).collect();
+        let objects = objects.into_iter().map(|object| (object.key(), Some(object))).collect_map();
         PreparedPolicy::default().with_hosts(reported, members, objects)
     }
 
@@ -211,7 +212,7 @@ impl PreparedPolicy {
         let objects = std::iter::once(self.future_endpoint(node)?).chain(protection::policies());
         let missing = objects.filter(|object| self.object(&object.key()).is_none());
 
-        Some(self.with_changes(missing.map(|object| (object.key(), Some(object))).collect()))
+        Some(self.with_changes(missing.map(|object| (object.key(), Some(object))).collect_map()))
     }
 
     /// The hosts whose description of their network may influence the rules of other hosts.

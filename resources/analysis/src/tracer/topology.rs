@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
+use appliance_resources::compact::{CollectMap, CompactSort};
 use appliance_resources::host::nat::NatRule;
 use appliance_resources::host::sites::Visibility;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
@@ -193,7 +194,7 @@ impl Topology {
         for (node, interface, address) in reported.iter() {
             topology.add(node, Some(interface), address, Known::AsEndpoint);
         }
-        endpoints.sort_by_key(|endpoint| match endpoint.spec.interface_name.as_str() {
+        endpoints.compact_sort_by_key(|endpoint| match endpoint.spec.interface_name.as_str() {
             ANY_INTERFACE => 2,
             "" => 1,
             _ => 0,
@@ -240,7 +241,7 @@ impl Topology {
         let scopes: BTreeMap<&str, Scope> = endpoints
             .iter()
             .filter_map(|endpoint| Some((endpoint.spec.node.as_str(), Scope::of(endpoint)?)))
-            .collect();
+            .collect_map();
         let of_members: BTreeSet<IpAddr> =
             self.members.values().flat_map(|member| &member.addresses).copied().collect();
         let unprotected = Scope::default();
@@ -390,7 +391,7 @@ impl Topology {
     /// What the evaluator needs to know about a node.
     pub(super) fn host(&self, node: &str) -> Host {
         let mut interfaces: BTreeMap<String, Vec<IpAddr>> =
-            self.interfaces(node).map(|interface| (interface.to_owned(), Vec::new())).collect();
+            self.interfaces(node).map(|interface| (interface.to_owned(), Vec::new())).collect_map();
         let is_own =
             |site: &&Site| site.node == node && matches!(site.known, Known::AsEndpoint | Known::AsMember);
         for site in self.sites.iter().filter(is_own) {

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use appliance_resources::compact::CompactSort;
 use appliance_resources::packet::UDP;
 use appliance_resources::protection::endpoint_key;
 use appliance_resources::services::is_one_way;
@@ -37,7 +38,7 @@ impl<'a> PeerGroups<'a> {
         }
 
         let mut groups = Vec::from_iter(by_label.into_values().filter(|hosts| hosts.len() > 1));
-        groups.sort_by_key(BTreeSet::len);
+        groups.compact_sort_by_key(BTreeSet::len);
         PeerGroups { policy, groups }
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use appliance_planner::as_command::{is_shared, rule_of};
+use appliance_resources::compact::CompactSort;
 use appliance_resources::packet::Packet;
 use appliance_resources::{Action, Rule};
 use serde::{Deserialize, Serialize};
@@ -70,7 +71,7 @@ impl StoppedWorking {
 
     /// Sorts the flows, and only counts those beyond the limit.
     pub fn keep_first(&mut self, limit: usize) {
-        self.flows.sort_by_key(|stopped| (stopped.cause, stopped.flow.key));
+        self.flows.compact_sort_by_key(|stopped| (stopped.cause, stopped.flow.key));
 
         self.more_flows = self.more_flows.saturating_add(self.flows.len().saturating_sub(limit));
         self.flows.truncate(limit);

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use appliance_resources::compact::CompactSort;
 use appliance_resources::network::{StableEnd, is_public};
 use appliance_resources::packet::{ICMP, ICMP_V6, WITH_PORTS};
 use appliance_resources::protection::{FORWARD, GUESTS, OBSERVE, OUTGOING};
@@ -460,7 +461,7 @@ fn rules(groups: Vec<Group<'_>>) -> Vec<SuggestedRule> {
         }
     }
 
-    rules.sort_by_key(|rule| std::cmp::Reverse(rule.connections));
+    rules.compact_sort_by_key(|rule| std::cmp::Reverse(rule.connections));
     rules
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use appliance_resources::address::{Family, Ranges};
+use appliance_resources::compact::CollectMap;
 
 use super::system::{Input, System};
 use crate::model::addresses;
@@ -73,6 +74,6 @@ impl Sets {
             let addresses = Ranges::new(ranges).named(&name);
             ((family, name), addresses)
         };
-        Ok(Sets(sets.into_iter().map(entry).collect()))
+        Ok(Sets(sets.into_iter().map(entry).collect_map()))
     }
 }

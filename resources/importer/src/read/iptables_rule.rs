@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use appliance_planner::ports::Ports;
 use appliance_resources::address::{Family, Ranges};
+use appliance_resources::compact::CompactSort;
 use appliance_resources::host::other_firewalls::owner_of;
 use appliance_resources::packet::{TCP, UDP};
 use appliance_resources::services::protocol_number;
@@ -94,7 +95,7 @@ pub(super) fn parse(
         }
     }
 
-    rule.conditions.sort();
+    rule.conditions.compact_sort();
     Ok(rule)
 }
 

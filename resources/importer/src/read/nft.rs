@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use appliance_resources::address::Family;
+use appliance_resources::compact::CollectMap;
 use appliance_resources::host::other_firewalls::{owner_of, owner_of_chain};
 use serde_json::Value;
 
@@ -130,7 +131,7 @@ pub(super) fn texts_by_handle(listing: &str) -> BTreeMap<u64, &str> {
     let lines = listing.lines().filter(|line| line.starts_with("\t\t"));
     let rules = lines.filter_map(|line| line.trim().rsplit_once(" # handle "));
 
-    rules.filter_map(|(text, handle)| Some((handle.parse().ok()?, text))).collect()
+    rules.filter_map(|(text, handle)| Some((handle.parse().ok()?, text))).collect_map()
 }
 
 /// The chains of a table, still without their rules.

@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use appliance_resources::compact::CompactSort;
+
 use super::nft::{self, Listing};
 use super::system::{FILE_BYTES_MAX, Input, System};
 use crate::model::firewall::{Firewall, Origin};
@@ -100,7 +102,7 @@ fn find(system: &dyn System, main: &Input, pattern: &str) -> Result<Vec<PathBuf>
         let mut files = system.list(path.parent().unwrap_or(&path)).map_err(|error| error.to_string())?;
         files.retain(|file| matches(&file.file_name().unwrap_or_default().to_string_lossy()));
         if !files.is_empty() {
-            files.sort();
+            files.compact_sort();
             return Ok(files);
         }
     }

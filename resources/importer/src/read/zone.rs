@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use appliance_resources::compact::CompactSort;
 use roxmltree::{Document, Node};
 
 use super::system::{Input, System};
@@ -155,7 +156,7 @@ impl<'a> Zone<'a> {
         }
 
         self.end(zone)?;
-        self.rules.sort_by_key(|(priority, allows, _)| (*priority, *allows));
+        self.rules.compact_sort_by_key(|(priority, allows, _)| (*priority, *allows));
         self.script.extend(self.rules.drain(..).map(|(_, _, line)| line));
         if role == Role::Default || !is_bound {
             self.dispatch(zone, "", "");

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use appliance_resources::compact::CompactSort;
 use appliance_resources::rule::options::Limit;
 
 use crate::model::firewall::{Origin, Translation};
@@ -155,7 +156,7 @@ impl Decisions {
                 None => (0..self.all.len()).collect(),
             };
 
-        candidates.sort();
+        candidates.compact_sort();
         candidates
             .into_iter()
             .map(|position| &self.all[position])

@@ -13,6 +13,8 @@
 
 use std::rc::Rc;
 
+use appliance_resources::compact::CompactSort;
+
 use super::decision::{Decision, Decisions, Direction, Kind, Verdict, reached};
 use super::host::Findings;
 use super::merge;
@@ -115,7 +117,7 @@ pub(super) fn base_chains<'a>(
                 .filter_map(|chain| Some((table, chain, chain.base.filter(|base| base.hook == hook)?))),
         );
     }
-    chains.sort_by_key(|(_, _, base)| base.priority);
+    chains.compact_sort_by_key(|(_, _, base)| base.priority);
     chains
 }
 

@@ -9,6 +9,7 @@ use appliance_planner::text::quoted_words;
 use appliance_resources::Message;
 use appliance_resources::address::{Family, Ranges};
 use appliance_resources::command::ProtectSpec;
+use appliance_resources::compact::CompactSort;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::packet::{LOOPBACK, TCP};
 use appliance_resources::protection::Bridge;
@@ -84,7 +85,7 @@ fn at_some_interfaces(incoming: &[Vec<Decision>; 2], host: &Host) -> Option<Clie
     let uplinks = Family::ALL.map(|family| host.network.routing.uplinks(family)).concat();
     let mut candidates = Vec::from_iter(BTreeSet::from_iter(named.chain(present)));
     // Uplinks come first, and the bridges of guests last.
-    candidates.sort_by_key(|name| (Bridge::of(name).is_some(), !uplinks.contains(&name.as_str())));
+    candidates.compact_sort_by_key(|name| (Bridge::of(name).is_some(), !uplinks.contains(&name.as_str())));
     candidates.truncate(CANDIDATES_MAX);
 
     let mut found =
@@ -164,7 +165,7 @@ impl Clients {
             }
 
             if nets.len() > NETS_MAX {
-                nets.sort_by_key(ipnet::IpNet::prefix_len);
+                nets.compact_sort_by_key(ipnet::IpNet::prefix_len);
                 nets.truncate(WIDEST);
                 *from = Ranges::new(nets.iter().filter_map(|net| family.range(net)));
             }

@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use appliance_resources::AnyResource;
+use appliance_resources::compact::CollectMap;
 use appliance_resources::expiry::Time;
 use appliance_resources::protection::COMMENT;
 
@@ -150,7 +151,7 @@ impl Holders {
         let ends: BTreeMap<String, Option<u64>> =
             text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
 
-        Holders(ends.into_iter().map(|(name, end)| (name, end.map(Time))).collect())
+        Holders(ends.into_iter().map(|(name, end)| (name, end.map(Time))).collect_map())
     }
 
     pub(super) fn record(&self, rule: &mut AnyResource) {

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use appliance_analysis::traffic::{Key, NamedFlow, Observed};
+use appliance_resources::compact::CollectMap;
 
 #[derive(Default)]
 pub(super) struct NamedFlows {
@@ -15,7 +16,7 @@ pub(super) struct NamedFlows {
 impl NamedFlows {
     pub(super) fn new(saved: Vec<NamedFlow>, flows_max: usize) -> NamedFlows {
         let keyed = |NamedFlow { name, flow }| ((name, flow.protocol, flow.port), flow);
-        NamedFlows { flows: saved.into_iter().take(flows_max).map(keyed).collect(), flows_max }
+        NamedFlows { flows: saved.into_iter().take(flows_max).map(keyed).collect_map(), flows_max }
     }
 
     pub(super) fn get(&self, name: &str, key: &Key) -> Option<&Observed> {

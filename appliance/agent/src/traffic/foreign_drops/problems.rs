@@ -12,6 +12,7 @@ use std::net::IpAddr;
 
 use appliance_analysis::traffic::{Direction, Key};
 use appliance_resources::address::Family;
+use appliance_resources::compact::CollectMap;
 use appliance_resources::host::drop_problem::{DROP_PROBLEMS_MAX, DropProblem, NamedConnections};
 use appliance_resources::host::other_firewalls::{DOCKER, ForeignDrop};
 use appliance_resources::nat::admission::nat_name;
@@ -194,7 +195,7 @@ impl Problems {
     /// Continues with another policy. A problem ends with its rule, or moves to the rule that has taken its place.
     pub(super) fn follow_policy(&mut self, name: impl Fn(&Packet) -> Option<NamedConnections>) {
         let suspects = std::mem::take(&mut self.suspects).into_values();
-        self.suspects = suspects.filter_map(|suspect| Some((name(&suspect.example)?, suspect))).collect();
+        self.suspects = suspects.filter_map(|suspect| Some((name(&suspect.example)?, suspect))).collect_map();
         self.suspects.retain(|named, suspect| !is_isolation(&suspect.cause.by, named));
     }
 

@@ -15,6 +15,7 @@ use appliance_registry::error::ApiError;
 use appliance_registry::expanded_change::ExpandedChange;
 use appliance_registry::policy_cache::prepared::CachedPolicy;
 use appliance_registry::stored;
+use appliance_resources::compact::CollectMap;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::{AnyResource, HostEndpoint, Kind, ResourceKey};
 
@@ -40,8 +41,7 @@ pub(super) async fn remove_stolen(api: &Api, host: &str) -> Result<Step, ApiErro
     let stored = api.registry.policy().await?;
     let stolen = BTreeSet::from([theft.host.name]);
 
-    let mut changes =
-        Changes::from_iter(endpoints_using_reports(&stored, &stolen).map(|(key, _)| (key, None)));
+    let mut changes = endpoints_using_reports(&stored, &stolen).map(|(key, _)| (key, None)).collect_map();
     if !theft.spares_admitted {
         for admitted in &theft.admitted {
             let member = find(api, &admitted.name)?.filter(|member| !member.restricted);
@@ -83,7 +83,7 @@ pub(super) async fn leave(api: &Api, opens: bool) -> Result<Step, ApiError> {
     if opens {
         let stored = api.registry.policy().await?;
         let all = stored.records.keys().filter(|key| KINDS.contains(&key.kind));
-        let changes = all.map(|key| (ResourceKey::clone(key), None)).collect();
+        let changes = all.map(|key| (ResourceKey::clone(key), None)).collect_map();
         step.separate.push(ExpandedChange { changes, hosts: Some(own), ..ExpandedChange::default() });
     }
     Ok(step)
@@ -147,7 +147,7 @@ pub(super) async fn recover(api: &Api) -> Result<Step, ApiError> {
 
     let stored = api.registry.policy().await?;
     let undone = api.registry.open_trial_changes()?;
-    let changes = undone.keys().map(|key| (key.clone(), stored.policy.object(key).cloned())).collect();
+    let changes = undone.keys().map(|key| (key.clone(), stored.policy.object(key).cloned())).collect_map();
 
     let hosts = Some([api.cluster().node_name.clone()].into());
     let own = ExpandedChange { changes, undone, hosts, ..ExpandedChange::default() };
@@ -158,7 +158,7 @@ pub(super) async fn recover(api: &Api) -> Result<Step, ApiError> {
 fn without(api: &Api, hosts: &BTreeSet<String>, mut deleted: Vec<ResourceKey>) -> Result<Step, ApiError> {
     deleted.retain(|key| KINDS.contains(&key.kind));
 
-    for_other_hosts(api, hosts, deleted.into_iter().map(|key| (key, None)).collect())
+    for_other_hosts(api, hosts, deleted.into_iter().map(|key| (key, None)).collect_map())
 }
 
 fn for_other_hosts(api: &Api, hosts: &BTreeSet<String>, changes: Changes) -> Result<Step, ApiError> {

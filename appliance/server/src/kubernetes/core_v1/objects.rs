@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use appliance_resources::compact::CollectMap;
 use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::{Key, Reader, Record, Revision, WatchClosed};
 use serde_json::{Value, json};
@@ -123,7 +124,7 @@ impl UsedNamespaces {
     /// All namespaces with their revisions, in the order of their names.
     pub(crate) fn all(&self) -> BTreeMap<&str, Revision> {
         let mut all: BTreeMap<&str, Revision> =
-            self.0.iter().map(|(name, usage)| (name.as_str(), usage.since)).collect();
+            self.0.iter().map(|(name, usage)| (name.as_str(), usage.since)).collect_map();
         all.insert(DEFAULT_NAMESPACE, Revision::FIRST);
         all
     }

@@ -18,6 +18,7 @@ use appliance_registry::expanded_change::States;
 use appliance_resources::Message;
 use appliance_resources::address::Family;
 use appliance_resources::command::RuleSpec;
+use appliance_resources::compact::CompactSort;
 use appliance_resources::network::{StableEnd, StableNames, is_public};
 use appliance_resources::packet::{ECHO_REQUEST, ICMP, LOOPBACK, UDP};
 use appliance_resources::rule::interface;
@@ -110,7 +111,9 @@ fn needs(group: &HostGroup, scope: &ChangeScope, places: &Places<'_>, is_join: b
     // Paths into networks of containers come last. They are many, and must not use up the tests before the containers' path to the outside.
     let has_containers = |name: &String| networks.iter().any(|network| network.has_containers(name));
     let mut rows = Vec::from_iter(losing().filter(|row| Need::of_tunnel(row).is_none()));
-    rows.sort_by_key(|row| !row.target.out_on.is_empty() && row.target.out_on.iter().all(has_containers));
+    rows.compact_sort_by_key(|row| {
+        !row.target.out_on.is_empty() && row.target.out_on.iter().all(has_containers)
+    });
 
     let mut needs = Vec::from_iter(losing().filter_map(Need::of_tunnel));
     needs.extend(targets.filter_map(Need::of_sender).filter(|need| !need.is_met_in(group)));

@@ -7,6 +7,7 @@ use appliance_agent::connections::messages::OPEN_FLOWS_MAX;
 use appliance_analysis::access::{ChangeScope, ChangedRow, Connection, LostClient, Ports, Way};
 use appliance_analysis::traffic::{Direction, Key, Names};
 use appliance_protocol::queries::plan::Plan;
+use appliance_resources::compact::CompactSort;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::{CLIENT_PORT, ICMP, ICMP_V6, UDP, WITH_PORTS};
 
@@ -63,7 +64,7 @@ pub(super) fn add(
     }));
 
     // The first entry of a client counts, and a view shows only the first clients.
-    all.sort_by_key(|flow| (!flow.is_yours, !flow.is_connected, flow.key));
+    all.compact_sort_by_key(|flow| (!flow.is_yours, !flow.is_connected, flow.key));
     for flow in all {
         let client = flow.client(names);
         let Some(losers) = flow.losers_in(plan, shows_traffic) else { continue };
@@ -145,7 +146,7 @@ impl Stopped<'_> {
         {
             // Take the port out of "all other ports", and insert a copy of that row for this port alone.
             except.push(ports.clone());
-            except.sort();
+            except.compact_sort();
 
             let mut own = ChangedRow { losers: Vec::new(), ..rows[index].clone() };
             own.target.ports = ports;

@@ -7,6 +7,7 @@ mod calico_export;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use appliance_resources::compact::CollectMap;
 use appliance_resources::{Kind, Message, ResourceKey, patch};
 use serde_json::Value;
 
@@ -90,7 +91,7 @@ fn read(args: &MigrateImport, env: &mut Environment) -> Result<Vec<Change>, Comm
     let manifests: Vec<Manifest> = manifests.into_values().collect();
     manifest::warn(&manifests, &mut env.console);
     let change = |manifest: &Manifest| (manifest.target.clone(), Change::of_manifest("apply", manifest));
-    let mut changes: BTreeMap<ResourceKey, Change> = manifests.iter().map(change).collect();
+    let mut changes: BTreeMap<ResourceKey, Change> = manifests.iter().map(change).collect_map();
     for resource in addresses {
         let change = Change::new("apply", resource.key(), resource.to_value());
         changes.insert(resource.key(), change);

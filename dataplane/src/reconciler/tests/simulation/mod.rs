@@ -22,10 +22,10 @@ mod host;
 
 use std::time::Duration;
 
+use appliance_resources::AnyResource;
 use appliance_resources::blocks::ban::Ban;
 use appliance_resources::packet::always_open::AlwaysOpen;
 use appliance_resources::packet::live_trace::TraceCommand;
-use appliance_resources::{AnyResource, LostChanges};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 

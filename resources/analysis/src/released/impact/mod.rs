@@ -20,6 +20,7 @@ mod stand_ins;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use appliance_resources::compact::CompactSort;
 use appliance_resources::packet::{ECHO_REQUEST, ICMP, Packet};
 use appliance_resources::protection::endpoint_key;
 use appliance_resources::rule::cidr::net_text;
@@ -128,7 +129,7 @@ impl RuleImpact {
             }
         }
         impact.add_forwarding_for_nat(before, after, may_continue);
-        impact.verdicts.sort_by_key(|change| change.verdict == Verdict::Allow);
+        impact.verdicts.compact_sort_by_key(|change| change.verdict == Verdict::Allow);
         impact.incomplete.extend(budget.incomplete.iter().map(ResourceKey::full_name));
         may_continue().then_some(impact)
     }

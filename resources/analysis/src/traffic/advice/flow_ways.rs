@@ -9,6 +9,7 @@
 
 use std::net::SocketAddr;
 
+use appliance_resources::compact::CompactSort;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::{CLIENT_PORT, ICMP, ICMP_V6, IcmpMessage, Packet, Path, TransportMessage};
@@ -116,7 +117,7 @@ fn dialled_keys(network: &HostNetwork, key: Key) -> Vec<Key> {
 fn at_own_address(network: &HostNetwork, arriving: &[&str], key: Key, port: u16) -> Option<Key> {
     let mut links =
         Vec::from_iter(network.links().filter(|(_, net)| net.addr().is_ipv4() == key.source.is_ipv4()));
-    links.sort_by_key(|(name, _)| !arriving.contains(name));
+    links.compact_sort_by_key(|(name, _)| !arriving.contains(name));
 
     let leads_to_server = |dialled: &Key| {
         let received = arriving
