@@ -5,6 +5,14 @@
 //! A rule for which the kernel has no module gets a stand-in, so that it does not hold back the others.
 //!
 //! A *stand-in* replaces a statement, such as `drop` for `reject`. An *audit* lists the table to find *drift*: changes by other processes.
+//!
+//! The enforcer also loads a saved script, checks a table without loading it, and looks after two kinds of sets:
+//!
+//! - A *timed set* is a switch that the kernel turns off by itself, because its members expire. Trials end in this way.
+//! - A *learned set* gets its addresses at run time, not from the wanted table. It is empty when it is created, and the caller is told so.
+//!
+//! A *fingerprint* is the hash of a rule that we write into its comment. A *digest* is a hash of the rules of one chain as the kernel has
+//! them, so it also reveals a changed rule that has kept its comment.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -32,8 +40,8 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// The kernel takes a timeout of zero for none.
 const TIMEOUT_MIN: Duration = Duration::from_millis(10);
 
-/// What the loop that runs while the store opens has found in the kernel. It saves the next loop a second listing, which takes
-/// seconds for large sets.
+/// The table as one control loop hands it to the next. At the start, a first loop keeps the saved ruleset in force while the store opens.
+/// The loop that follows adopts its listing, because another one takes seconds for large sets.
 #[derive(Clone, Debug)]
 pub struct Listing {
     generation: u32,
@@ -51,7 +59,7 @@ pub(super) struct Enforcer<N> {
     commits: Commits,
     /// Changes by other processes that `enforce` found. They are reported later.
     found_drift: Vec<Difference>,
-    /// The hashes of the chains that the last process left, until the first change.
+    /// The digests of the chains that the last process left, until the first change.
     saved_digests: BTreeMap<String, u64>,
     /// Whether sets of learned addresses may have lost their members, since that was last asked.
     has_new_learned_sets: bool,
@@ -250,13 +258,13 @@ impl<N: Nft> Enforcer<N> {
         matches!(&self.cache, TableCache::Valid(actual) if !actual.table)
     }
 
-    /// A hash of each chain in the kernel.
+    /// The digest of each chain in the kernel.
     pub(super) fn digests(&self) -> BTreeMap<String, u64> {
         self.known_table().map(Actual::digests).unwrap_or_default()
     }
 
-    /// Sets the hashes of the chains that the last process left. The first change rewrites each chain with another hash, whatever its
-    /// comments say. Such a difference need not come from another process: after a boot, another nft or kernel can encode a rule
+    /// Sets the digests of the chains that the last process left. The first change rewrites each chain with another digest, whatever
+    /// its comments say. Such a difference need not come from another process: after a boot, another nft or kernel can encode a rule
     /// differently.
     pub(super) fn expect_digests(&mut self, saved: BTreeMap<String, u64>) {
         self.saved_digests = saved;
@@ -402,6 +410,7 @@ impl<N: Nft> Enforcer<N> {
 
     fn update_cache(&mut self, wanted: &Ruleset) {
         if let TableCache::Valid(actual) = &mut self.cache {
+            // The cache points to the equal rules and set members of `wanted`, so that the next comparison is fast.
             actual.share(wanted);
             // Without handles, an audit still compares the fingerprints.
             let handles = self.nft.handles(&actual.without_handles());
@@ -410,7 +419,8 @@ impl<N: Nft> Enforcer<N> {
     }
 }
 
-/// The rule that holds packets follows in a transaction of its own. Until then, its chain lets them pass.
+/// Moves the rule that holds packets in a queue to a second transaction. nft cannot write that rule for all kernels, so it is sent through
+/// netlink. Until then, its chain lets the packets pass.
 fn with_separate_hold(mut transaction: Transaction) -> impl Iterator<Item = Transaction> {
     let hold: Transaction = transaction.extract_if(.., |operation| operation.adds_hold()).collect();
     [transaction, hold].into_iter().filter(|operations| !operations.is_empty())

@@ -6,10 +6,13 @@
 //!  tcp dport 80                                  clear the bit
 //!  tcp dport 80 ip saddr @own                    set the bit       one rule for each set of the first selector
 //!  tcp dport 80 ip saddr @shared                 set the bit
+//!  tcp dport 80 the bit is set                   jump to a check   one rule for each check, if there are any
 //!  tcp dport 80 ip daddr != @own != @shared      clear the bit     the selector of the other side
 //!  tcp dport 80 the bit is set                   clear the bit, drop
 //!  tcp dport 80                                  clear the bit
 //! ```
+//!
+//! A *check* is a chain for a further condition. It clears the bit unless the packet matches.
 //!
 //! The operator may grant only three bits of the mark, so these rules borrow the Pass bit. It is free while the rules of a policy run.
 
@@ -53,7 +56,7 @@ impl Combinations<'_> {
             return self.deciding(&[]);
         }
 
-        let (set, clear) = (Expr::set_mark(bit), Expr::clear_mark(bit));
+        let (set_bit, clear_bit) = (Expr::set_mark(bit), Expr::clear_mark(bit));
         let (required, excluded): (Vec<&SetLookup>, Vec<&SetLookup>) =
             lookups.iter().partition(|lookup| lookup.op == Op::Eq);
         let each_set = |lookup: &SetLookup, change: &Expr| -> Vec<Rule> {
@@ -63,28 +66,30 @@ impl Combinations<'_> {
         // The first condition sets the bit. Each further one can only clear it.
         let mut checks = checks.iter();
         let mut first = match required.first() {
-            Some(lookup) => [vec![self.changing([], &clear)], each_set(lookup, &set)].concat(),
+            Some(lookup) => [vec![self.changing([], &clear_bit)], each_set(lookup, &set_bit)].concat(),
             None => match checks.next() {
-                Some(check) => vec![self.changing([set], check)],
-                None => vec![self.changing([], &set)],
+                Some(check) => vec![self.changing([set_bit], check)],
+                None => vec![self.changing([], &set_bit)],
             },
         };
         first.extend(checks.map(|check| self.changing([Expr::MarkSet(bit)], check)));
-        first.extend(excluded.iter().flat_map(|lookup| each_set(lookup, &clear)));
+        first.extend(excluded.iter().flat_map(|lookup| each_set(lookup, &clear_bit)));
 
-        // A second required lookup clears the bit if the address is in none of its sets.
-        let deciding = self.deciding(&[Expr::MarkSet(bit), clear.clone()]);
+        // A second required lookup clears the bit if the address is in none of its sets. If these do not fit into one rule, all rules are
+        // repeated for each chunk of them. Each repetition computes the bit anew, so the action runs if any chunk has the address.
+        let deciding = self.deciding(&[Expr::MarkSet(bit), clear_bit.clone()]);
         let mut rules = match required.get(1) {
             None => [first, deciding].concat(),
             Some(second) => {
                 let with_sets = |sets: &[String]| {
-                    let in_none = self.changing(sets.iter().map(|name| second.expr(Op::NotEq, name)), &clear);
+                    let in_none =
+                        self.changing(sets.iter().map(|name| second.expr(Op::NotEq, name)), &clear_bit);
                     [first.clone(), vec![in_none], deciding.clone()].concat()
                 };
                 second.sets.chunks(SETS_PER_RULE_MAX).flat_map(with_sets).collect()
             }
         };
-        rules.push(self.changing([], &clear));
+        rules.push(self.changing([], &clear_bit));
         rules
     }
 

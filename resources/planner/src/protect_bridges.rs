@@ -12,7 +12,7 @@ use appliance_resources::protection::{BRIDGES, PODS, Scope};
 
 use crate::source::{PlanError, Source};
 
-/// Adds the annotations to an endpoint that lacks them. `prefixes` is the setting `interfacePrefix` of the host.
+/// Adds the annotations for bridges and for pods to an endpoint that lacks them. `prefixes` is the setting `interfacePrefix` of the host.
 ///
 /// `is_changed` says whether the command writes the endpoint anyway. If not, the annotations are added only for a host with guests or pods,
 /// so that a repeated `protect` changes nothing elsewhere.
@@ -28,15 +28,18 @@ pub(crate) fn include(
     let has_pods = network.prefix_in_use(prefixes.unwrap_or(DEFAULT_INTERFACE_PREFIX)).is_some();
     let annotations = &mut endpoint.metadata.annotations;
 
-    // A host that reports a found bridge understands the annotation, because an older node reports none.
-    let finds_bridges =
-        !network.found_bridges().is_empty() || ((is_changed || has_guests) && source.all_find_bridges()?);
-    if finds_bridges {
+    // Bridges. A host that reports a found bridge understands the annotation, because an older node reports none.
+    let reports_found_bridge = !network.found_bridges().is_empty();
+    let wants_bridges = is_changed || has_guests;
+    let annotates_bridges = reports_found_bridge || (wants_bridges && source.all_find_bridges()?);
+    if annotates_bridges {
         annotations.insert(BRIDGES.to_owned(), "found".to_owned());
     }
 
-    let is_written_anyway = is_changed || (finds_bridges && !scope.finds_bridges);
-    if (is_written_anyway || has_pods) && source.all_filter_pods()? {
+    // Pods. A new annotation for bridges also causes a write. `scope` still describes the endpoint before it.
+    let is_bridge_annotation_new = annotates_bridges && !scope.finds_bridges;
+    let wants_pods = is_changed || is_bridge_annotation_new || has_pods;
+    if wants_pods && source.all_filter_pods()? {
         annotations.insert(PODS.to_owned(), "filtered".to_owned());
     }
     Ok(())

@@ -44,17 +44,18 @@ pub(super) fn risks(
         risks.push("it changes who can reach the ports of the cluster".to_owned());
     }
 
-    // For a host that this change protects for the first time, the SSH ports are those in its new configuration.
+    // No host is asked for its SSH ports here, so each host with an endpoint gets an empty `SshSearch`. If a host had no configured ports,
+    // as before its first protection, those of its new configuration stand in for the found ones.
     let earlier = settings(before);
     let mut later = settings(after);
     let mut members = BTreeMap::new();
     for endpoint in after.of_kind(Kind::HostEndpoint) {
         let AnyResource::HostEndpoint(endpoint) = endpoint else { continue };
         let host = &endpoint.spec.node;
-        let search: &mut SshSearch = members.entry(host.clone()).or_default();
+        let assumed: &mut SshSearch = members.entry(host.clone()).or_default();
 
         if earlier.get(host).is_none_or(|ssh| ssh.ports.is_empty()) {
-            search.found.extend(later.remove(host).into_iter().flat_map(|ssh| ssh.ports));
+            assumed.found.extend(later.remove(host).into_iter().flat_map(|ssh| ssh.ports));
         }
     }
 
@@ -104,8 +105,12 @@ pub(crate) fn narrowed_hosts(
     narrowed
 }
 
-/// The hosts whose SSH depends on rules, grouped by their SSH ports. The ports are the configured ones, and those that a host has found if
-/// it was asked.
+/// The hosts whose SSH depends on rules, grouped by their SSH ports. The ports of a host are:
+///
+/// 1. those in its configuration before the change,
+/// 2. those in `SshSearch::found`,
+/// 3. port 22, if the first two give none,
+/// 4. the port of the user's session, if that is on this host.
 fn hosts_by_ports(
     before: &PreparedPolicy,
     after: &PreparedPolicy,

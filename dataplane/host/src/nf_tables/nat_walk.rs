@@ -8,6 +8,10 @@
 //! The walk also follows the packet mark. For example, kube-proxy sets a bit of the mark before its DNAT, and masquerades the packets
 //! with that bit later. Such a change is a *marking*. If the walk cannot say which packets get a bit, that bit becomes *unknown*, and
 //! so does each later condition on it.
+//!
+//! A *chance* is a random condition. For a service with two pods, kube-proxy's first rule takes a connection with the probability 0.5, and
+//! its second rule takes the rest. A condition is *uncertain* if it is a chance or unknown (not understood). Two equal uncertain conditions
+//! can have different results for one packet, so one never implies the other.
 
 use appliance_resources::host::nat::NatCondition;
 use appliance_resources::network::{ForwardCondition, TrackedState};
@@ -33,7 +37,7 @@ pub(super) struct Translations {
     pub(super) found: Vec<Translation>,
     /// The bits of the mark that can change in another way than the translations say.
     pub(super) unknown_bits: u32,
-    /// The number of comparisons.
+    /// The number of comparisons. It grows before each branch, so it is also the clock for `Marking::time`.
     pub(super) work: usize,
     conditions: usize,
 }
@@ -122,7 +126,8 @@ impl Walk<'_> {
     /// [`Next::Nothing`].
     fn chain(&mut self, name: &str, mut way: Way, depth: usize) -> Result<Next, LimitReached> {
         let chain = self.table.chains.get(name).filter(|_| depth <= DEPTH_MAX).ok_or(LimitReached)?;
-        let mut after_last_rule = Next::Nothing;
+        // The result if a rule ends all remaining packets: `Caller` once an earlier rule has returned some.
+        let mut at_early_exit = Next::Nothing;
 
         for rule in &chain.rules {
             let mut branches = self.table.branches(rule);
@@ -142,13 +147,14 @@ impl Walk<'_> {
                 let Some(here) = self.narrowed(&at_rule, std::mem::take(&mut branch.conditions))? else {
                     continue;
                 };
+                // `narrowed` only appends, so the conditions after those of `way` come from this rule and branch.
                 let own = here.conditions[way.conditions.len()..].to_vec();
                 let takes_all_packets = own.is_empty();
 
                 let next = self.branch(branch, here, &way, depth)?;
                 have_all_ended &= next == Next::Nothing;
                 match next {
-                    Next::Nothing if takes_all_packets => return Ok(after_last_rule),
+                    Next::Nothing if takes_all_packets => return Ok(at_early_exit),
                     Next::Caller if takes_all_packets => return Ok(Next::Caller),
                     Next::Caller => returned.push(own),
                     Next::Rule | Next::Nothing => {}
@@ -156,10 +162,12 @@ impl Walk<'_> {
             }
 
             if !returned.is_empty() {
-                after_last_rule = Next::Caller;
+                at_early_exit = Next::Caller;
             }
             way.exclude(returned);
         }
+
+        // The packets that pass the last rule return.
         Ok(Next::Caller)
     }
 
@@ -179,7 +187,8 @@ impl Walk<'_> {
             // No packet of this branch meets a further rule, so the markings that were made in it do not matter there.
             self.marks.retain(|marking| marking.time < time);
         } else {
-            // A later rule cannot ask whether the packet has met an unknown condition.
+            // A later rule cannot tell which packets have met an uncertain condition of this branch. So the bits of each new marking that
+            // depends on one become unknown. The uncertain conditions of `outer` do no harm, as the next rule of this chain has them too.
             let shared = uncertain_count(&outer.conditions);
             self.forget_marks(|marking| {
                 marking.time >= time && uncertain_count(&marking.conditions) > shared
@@ -244,12 +253,13 @@ impl Walk<'_> {
         if self.result.conditions > CONDITIONS_MAX { Err(LimitReached) } else { Ok(()) }
     }
 
-    /// The part of a way that also meets these conditions. `None` if no packet can.
+    /// The part of a way that also meets these conditions. `None` if no packet can. The conditions of `way` stay at the front.
     fn narrowed(&mut self, way: &Way, further: Vec<Condition>) -> Result<Option<Way>, LimitReached> {
-        let size = way.size() + further.len();
-        self.spend(
-            1 + self.marks.len() + (size - way.conditions.len() + 1) * (way.conditions.len() + further.len()),
-        )?;
+        // Each further condition, and each one in an exception, is compared with all conditions of the result. One more pass copies these.
+        // The markings are read too, and each call costs at least 1, so that the clock advances.
+        let compared = way.size() + further.len() - way.conditions.len();
+        let result_max = way.conditions.len() + further.len();
+        self.spend(1 + self.marks.len() + (compared + 1) * result_max)?;
 
         let mut conditions = way.conditions.clone();
         for condition in further {

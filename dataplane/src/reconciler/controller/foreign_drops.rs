@@ -1,4 +1,10 @@
 //! Gives the table the chains that the observer of other tables asks for, except for a while after an error.
+//!
+//! These chains find out whether another table, such as that of ufw, drops connections. They count first packets before and after its
+//! chains, and never drop any. A `Watch` is the observer's request: where the chains count, and until when they also *trace* sample
+//! packets to find the dropping rule.
+//!
+//! The chains are loaded together with the policy, and must not hold it back. So after any error, the table is tried without them.
 
 use std::time::Duration;
 
@@ -35,7 +41,7 @@ impl ForeignDrops {
         }
     }
 
-    /// The kernel has accepted the table and its timers.
+    /// The kernel has accepted the table and its timers. If that included a trace, the next pause is the shortest again.
     pub(super) fn on_enforced(&mut self, table: &Table) {
         if table.watch().trace_ends.is_some() {
             self.last_pause = None;

@@ -30,7 +30,8 @@ type FocusOf<'a> = &'a dyn Fn(&[State<'_>; 2]) -> Option<Focus>;
 /// What clients that are not blocked can do only after a change.
 #[derive(Default)]
 pub(crate) struct Gains {
-    /// The port numbers of the connections that begin to pass, or to get replies.
+    /// The port numbers of the connections that begin to pass, or to get replies. A *port number* is `protocol << 16 | port`, so
+    /// 22/tcp is `6 << 16 | 22`.
     numbers: BTreeMap<Way, Ranges>,
     /// Whether a connection passes in both states, and has a rate limit only in the first.
     pub(crate) lifts_limit: bool,
@@ -53,6 +54,7 @@ impl Gains {
     ) -> Gains {
         let on_ports = || Focus::on_ports(ports.iter().map(|port| (TCP, *port)));
 
+        // `on_opening` only answers whether the change can open anything. If so, the focus is on the ports instead.
         Gains::search(policies, host, present, &|states| Focus::on_opening(states).map(|_| on_ports()))
     }
 
@@ -61,6 +63,12 @@ impl Gains {
         self.numbers.iter().map(|(way, numbers)| (*way, Ports::list(numbers)))
     }
 
+    /// Collects the gains of four passes:
+    ///
+    /// 1. all paths through the host, in any network,
+    /// 2. the rules that match the address before NAT,
+    /// 3. the packets that NAT translates in the present network,
+    /// 4. the same in an assumed network, where any client can arrive at each interface with a policy.
     fn search(
         policies: [&PreparedPolicy; 2],
         host: &str,

@@ -118,6 +118,7 @@ impl<'a> Ends<'a> {
         &self,
         ends: impl Iterator<Item = (Side, &'a PolicyTestEnd)>,
     ) -> BTreeSet<IpAddr> {
+        // Ends with the same side and text share one cached `Rc`. With its pointer as the key, their addresses are read only once.
         let different =
             ends.map(|(side, end)| self.get(side, end)).map(|end| (Rc::as_ptr(&end), end)).collect_map();
         different.values().flat_map(|end| &end.addresses).copied().collect()
@@ -154,6 +155,8 @@ impl<'a> Ends<'a> {
             if let Some(host) = endpoint.whole_host {
                 addresses.retain(|address| !self.policy.is_only_for_guests(host, *address));
             }
+
+            // An endpoint without addresses cannot be tested, unless it is that of `protect`, whose host reports them.
             if endpoint.nets.is_empty() {
                 match endpoint.protected_host {
                     None => end.unknown = Some(endpoint.key.clone()),
@@ -162,10 +165,12 @@ impl<'a> Ends<'a> {
                 }
             }
 
-            // As a client, a protected host behind NAT can have other addresses than its own.
             let mut is_unreported = endpoint.nets.is_empty() && addresses.is_empty();
+
+            // As a client, a protected host behind NAT can have the address of its *site*: the public one of its NAT router.
             if let (Side::Client, Some(host)) = (side, endpoint.protected_host) {
                 if self.policy.awaits_site(host, &endpoint.labels) {
+                    // A `site-of:` set selects the host, but it is no member yet. So the address that the rules will match is not known.
                     addresses.clear();
                     is_unreported = true;
                 } else {
@@ -173,6 +178,7 @@ impl<'a> Ends<'a> {
                     is_unreported &= addresses.is_empty();
                 }
             }
+
             if is_unreported && endpoint.protected_host.is_some() {
                 end.unreported = Some(endpoint.key.clone());
             }

@@ -7,6 +7,9 @@
 //! route of its own.
 //!
 //! A *site* is an address with the host or workload that has it.
+//!
+//! `Question::via` is the host that the user has named, and `PreparedPolicy::via` returns it if it exists. `Search::via` and `Route::via`
+//! are the *router* of one route: that host, or else a probable one between the ends.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -105,9 +108,14 @@ impl<'t, 'q> Search<'t, 'q> {
     }
 
     /// Starts the packet at its client.
-    fn send(&mut self, via: Option<&'t str>) -> Result<(), TooMany> {
-        self.via = via;
-        self.translator = self.policy.via(self.question).or(self.to.node()).or(self.from.node()).or(via);
+    fn send(&mut self, router: Option<&'t str>) -> Result<(), TooMany> {
+        self.via = router;
+
+        // Only one host applies the question's `translated_to`. The user's choice comes first, then the server's host, where DNAT usually
+        // happens, then the client's. A router that is only probable comes last.
+        let named_host = self.policy.via(self.question);
+        self.translator = named_host.or(self.to.node()).or(self.from.node()).or(router);
+
         let destination = SocketAddr::new(self.to.address, self.question.message.port);
         match self.from.site {
             Some(Site { node, interface: Some(interface), is_workload: true, .. }) => {
@@ -172,7 +180,7 @@ impl<'t, 'q> Search<'t, 'q> {
     fn enter(&mut self, node: &'t str, entry: Entry<'t>, destination: SocketAddr) -> Result<(), TooMany> {
         let asked = self.question.translated_to.filter(|_| self.translator == Some(node));
         let assumes_arrival =
-            matches!(entry, Entry::Network) && self.given(node, &self.question.interface).is_none();
+            matches!(entry, Entry::Network) && self.named_at(node, &self.question.interface).is_none();
         for arriving in self.arriving(node, entry, destination) {
             let nat = match (asked, &arriving) {
                 (None, Some(interface)) => self.translation(node, interface, destination),
@@ -271,15 +279,16 @@ impl<'t, 'q> Search<'t, 'q> {
     }
 
     fn arriving_from_network(&self, node: &str, destination: IpAddr) -> Vec<String> {
-        if let Some(name) = self.given(node, &self.question.interface) {
+        if let Some(name) = self.named_at(node, &self.question.interface) {
             return vec![name];
         }
 
         let own = self.own_site(node, destination);
-        let has_no_route =
+        // A source such as 0.0.0.0 or fe80::1 says nothing about its link, so the destination must tell.
+        let is_on_any_link =
             self.question.assumptions.follows_links && can_be_on_any_link(self.source_at(node));
         let routed = match self.routing(node, own) {
-            Some(network) if has_no_route => network.links_to(destination),
+            Some(network) if is_on_any_link => network.links_to(destination),
             Some(network) if self.question.assumptions.tries_all_uplinks => {
                 network.possible_arrivals(self.source_at(node), destination)
             }
@@ -322,13 +331,14 @@ impl<'t, 'q> Search<'t, 'q> {
         let topology = &self.policy.topology;
         let protocol = self.question.message.protocol;
         let is_local = self.is_own(node, destination.ip());
-        // The connections of the host arrive at no interface, which the empty name stands for.
+        // The connections of the host arrive at no interface. The empty name stands for that, because `None` means an unknown one.
         let sent =
             Arrival { interface: Some(""), protocol, source: self.source_at(node), destination, is_local };
 
+        // For our forwards, the host's own connections come from `lo`. A destination such as 127.0.0.1 does not count as the host's.
         let forwards = topology.nat(node).iter().take_while(|rule| rule.table == OWN_NAT_TABLE);
-        let is_local = is_local && !destination.ip().is_loopback();
-        let own = Arrival { interface: Some(LOOPBACK), is_local, ..sent }.translate(forwards);
+        let is_forwardable = is_local && !destination.ip().is_loopback();
+        let own = Arrival { interface: Some(LOOPBACK), is_local: is_forwardable, ..sent }.translate(forwards);
 
         if own.found.is_some() { own } else { sent.translate(topology.output_nat(node)) }
     }
@@ -347,11 +357,11 @@ impl<'t, 'q> Search<'t, 'q> {
             return vec![path(workload.interface.as_deref())];
         }
 
-        let given = self.given(node, &self.question.out_interface);
+        let named = self.named_at(node, &self.question.out_interface);
         let is_group = last.is_multicast()
             || (self.question.assumptions.follows_links && last == Ipv4Addr::BROADCAST)
             || topology.network(node).is_some_and(|network| network.is_group(last));
-        if self.is_own(node, last) || (is_group && arriving.is_some() && given.is_none()) {
+        if self.is_own(node, last) || (is_group && arriving.is_some() && named.is_none()) {
             return vec![path(None)];
         }
 
@@ -360,15 +370,20 @@ impl<'t, 'q> Search<'t, 'q> {
         let network = self.routing(node, sender);
         let routed =
             network.map(|network| network.leaving(arriving, self.source_at(node), last)).unwrap_or_default();
-        let leaving = match (target, given) {
+        let leaving = match (target, named) {
+            // The NAT target decides, unless there is exactly one route to it. A target without an interface is the host itself.
             (Some(target), _) if routed.len() != 1 || target.interface.is_none() => {
                 return vec![path(target.interface.as_deref())];
             }
+            // The question names the way out, and the routes or the question name the way in. So both may be the same interface.
             (None, Some(name)) if network.is_some() || self.question.interface.is_some() => {
                 return vec![path(Some(&name))];
             }
+            // The question names the way out, but the way in is a guess, which the filter below checks.
             (None, Some(name)) => vec![name],
+            // No route is known, so the way out is a guess.
             _ if routed.is_empty() => candidates(topology, node, sender),
+            // The routes decide, also if they lead back through the arriving interface.
             _ => return routed.into_iter().map(|name| path(Some(name))).collect(),
         };
 
@@ -409,13 +424,14 @@ impl<'t, 'q> Search<'t, 'q> {
             || (is_described && self.policy.hosts_with(address).next().is_none())
     }
 
-    /// An interface of the question, if it is one of this host.
-    fn given(&self, node: &str, interface: &Option<String>) -> Option<String> {
-        let is_asked = match &self.question.via {
+    /// Returns an interface that the question names, if the name is meant for this host.
+    fn named_at(&self, node: &str, interface: &Option<String>) -> Option<String> {
+        let is_for_this_host = match &self.question.via {
             Some(via) => via == node,
+            // The names are meant for the hosts of the ends. They apply to a probable router only if neither end has a known host.
             None => self.via != Some(node) || (self.from.site.is_none() && self.to.site.is_none()),
         };
-        if is_asked { interface.clone() } else { None }
+        if is_for_this_host { interface.clone() } else { None }
     }
 }
 
@@ -445,13 +461,14 @@ impl Route<'_> {
         self.hops.iter().find(|hop| hop.nat.has_choice())?.evaluation.request.packet.translated_to
     }
 
-    /// The interfaces that [`Question::interface`] and [`Question::out_interface`] choose.
+    /// The interfaces that [`Question::interface`] and [`Question::out_interface`] choose: where the packet arrives at the server, which
+    /// is the last hop, and where it leaves the client, which is the first. On a route with a router, both are interfaces of the router.
     pub(super) fn interfaces(&self) -> (Option<String>, Option<String>) {
-        let (first, last) = match self.hops.iter().find(|hop| Some(hop.node) == self.via) {
+        let (sender, receiver) = match self.hops.iter().find(|hop| Some(hop.node) == self.via) {
             Some(hop) => (Some(hop), Some(hop)),
             None => (self.hops.first(), self.hops.last()),
         };
         let name = |hop: Option<&Hop<'_>>, side| hop?.path.interface(side).map(str::to_owned);
-        (name(last, InterfaceSide::Arriving), name(first, InterfaceSide::Leaving))
+        (name(receiver, InterfaceSide::Arriving), name(sender, InterfaceSide::Leaving))
     }
 }

@@ -2,6 +2,12 @@
 //!
 //! The host does not route such packets, so they need no IP forwarding. But they meet the rules only if the kernel module br_netfilter is
 //! active for the bridge, which is then *filtered*.
+//!
+//! Three functions list the bridges for a rule:
+//!
+//! - `bridges_for`: its interfaces admit the bridge as both the way in and the way out. The other two choose among these.
+//! - `possible_bridges`: its addresses fit too, so some of its connections can stay within the bridge.
+//! - `bridges_of`: it names the bridge at both ends, or machines that reach each other through it, so its connections do stay there.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,6 +26,7 @@ use crate::text::{NAMED_MAX, first_names};
 impl NetworkCheck<'_> {
     /// Whether the rule is meant for the packets within a bridge of the host. If so, the advice to switch forwarding on would be wrong.
     pub(super) fn is_for_bridge(&self, id: &RuleId, host: &Host<'_>) -> bool {
+        // The host routes for the guests behind a bridge of its protection, such as `docker0`. So a rule for them may need forwarding.
         let is_filtered_without_guests = |(name, family)| {
             let has_guests = host.scope.as_ref().is_some_and(|scope| scope.bridge(name).is_some());
 
@@ -27,6 +34,7 @@ impl NetworkCheck<'_> {
         };
 
         let ends = self.ends_of(id);
+        // A Deny is meant for all packets that it describes, on whatever path. Another rule must name the bridge at both ends.
         let is_meant = id.action == Action::Deny || ends.names_both_ends();
 
         (is_meant && !host.network.bridges_of(&ends).is_empty())
@@ -37,6 +45,9 @@ impl NetworkCheck<'_> {
     pub(super) fn unfiltered_bridges(&self, id: &RuleId, plan: &mut ObjectPlan) {
         let allows_all = id.action == Action::Allow && id.ports == Ports::Any && id.other.is_anywhere();
         let ends = self.ends_of(id);
+
+        // An unfiltered bridge passes everything. That defeats each Deny, but an Allow only if it names the bridge at both ends, as in
+        // `is_for_bridge`. Even then, an Allow for everything gets what it asks for.
         if allows_all || (id.action == Action::Allow && !ends.names_both_ends()) {
             return;
         }
