@@ -18,7 +18,7 @@ use crate::facts::lagging::NotInForce;
 use crate::output::first_names;
 use crate::views::words::many;
 
-/// How long the nodes have to begin. Most need less than a second.
+/// How long the nodes have to begin or end a trial. Most need less than a second.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The pause between two requests for the reports.
@@ -90,6 +90,29 @@ pub(super) async fn connections(client: &Client, trial: &str) -> Option<String> 
         Some(format!("{count} on {}", report.node))
     });
     Some(counts.collect::<Vec<_>>().join(", ")).filter(|counts| !counts.is_empty())
+}
+
+/// Waits until no host reports that it enforces an aborted trial, but not longer than [`BEGIN_TIMEOUT`]. Returns the hosts that still do,
+/// for example because their node has stopped or their nft fails. `None` if the reports cannot be read.
+pub(super) async fn still_enforcing(client: &Client, trial: &str) -> Option<Vec<String>> {
+    let started = Instant::now();
+    let path = collection_path(Kind::NodeReport, None);
+    let enforces = |report: &NodeReport| {
+        let of_trial = report.trial.as_ref().filter(|found| found.name == trial);
+        of_trial.is_some_and(|found| found.state == Known(TrialState::InForce))
+    };
+
+    loop {
+        let response = tokio::time::timeout(BEGIN_TIMEOUT, client.get(&path)).await.ok()?.ok()?;
+        let mut reports = NodeReport::read_list(&response);
+        reports.retain(enforces);
+
+        let can_change = reports.iter().any(|report| report.disconnected.is_none());
+        if !can_change || started.elapsed() >= BEGIN_TIMEOUT {
+            return Some(reports.into_iter().map(|report| report.node).collect());
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Classifies each member by what its report says about the trial.

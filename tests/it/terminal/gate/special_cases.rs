@@ -204,6 +204,29 @@ fn repeated_block_does_not_end_a_hold_that_keeps_ssh_open() {
 }
 
 #[test]
+fn abort_names_a_host_that_still_enforces_the_trial() {
+    let mut site = Site::new();
+    let database = situation_at(H2, LostAccess);
+    site.join_as_replica();
+    site.succeed(
+        H1,
+        &format!("protect h2 --ssh-port 22 --ssh-from {} --yes --now --wait", site.operator.ipv4),
+    );
+    let trial = "allow 5432/tcp --to h2 --confirm 5m --detach";
+
+    site.succeed(H1, trial);
+    let aborted = site.script(H1, "appliance trial abort");
+    assert!(aborted.code == 0 && !aborted.err.contains("may stay in force"), "{aborted:?}");
+    assert!(!site.connects(database));
+
+    site.succeed(H1, trial);
+    eventually_true("the open port", || site.connects(database));
+    site.cluster.nodes[H2].kill();
+    assert_has(&site.script(H1, "appliance trial abort").err, &["may stay in force on h2 until"]);
+    assert!(site.connects(database));
+}
+
+#[test]
 fn host_that_waits_after_its_join_loses_ssh_only_without_a_trial() {
     let mut site = Site::new();
     let ssh = situation_at(H2, LockOut);
