@@ -7,6 +7,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use appliance_resources::host::state::Gap;
 use appliance_resources::{
@@ -15,7 +16,7 @@ use appliance_resources::{
 };
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use crate::policy::DesiredReport;
 use crate::saved_ruleset::BootFolders;
@@ -28,6 +29,9 @@ const CHANGE_MAX: usize = 1_500;
 
 /// Upper limit for the rules with a missing module that become gaps. The refusals have the others too.
 const MISSING_MODULES_MAX: usize = 16;
+
+/// How long a change by another process may stay unchecked or unrepaired before the report says so. Most repairs take milliseconds.
+pub(crate) const REPAIR_GRACE: Duration = Duration::from_secs(2);
 
 /// A time as it is in the report, in whole seconds.
 pub fn format_time(time: OffsetDateTime) -> String {
@@ -45,6 +49,8 @@ pub(crate) struct Reporter {
     missing_modules: Vec<MissingModule>,
     boot_folders: BootFolders,
     sender: watch::Sender<Report>,
+    /// It exists while a repair is pending. Dropping it cancels [`report_late_repair`].
+    repair_timer: Option<oneshot::Receiver<()>>,
 }
 
 impl Reporter {
@@ -59,6 +65,7 @@ impl Reporter {
             missing_modules: Vec::new(),
             boot_folders,
             sender,
+            repair_timer: None,
         };
         reporter.publish();
         reporter
@@ -187,6 +194,18 @@ impl Reporter {
         self.publish();
     }
 
+    /// Says whether the table may differ from the policy because of another process. If that lasts for [`REPAIR_GRACE`], a task reports
+    /// a failure. The control loop cannot do that itself, because it waits for nft, which may hang.
+    pub(crate) fn set_repair_pending(&mut self, is_pending: bool) {
+        if is_pending && self.repair_timer.is_none() {
+            let (pending, timer) = oneshot::channel();
+            self.repair_timer = Some(timer);
+            tokio::spawn(report_late_repair(self.sender.clone(), pending));
+        } else if !is_pending && self.repair_timer.take().is_some() {
+            self.publish();
+        }
+    }
+
     /// Reports that a change by another process was undone.
     pub(crate) fn repaired(&mut self, at: String, change: &str) {
         self.report.drift.repairs += 1;
@@ -253,4 +272,20 @@ impl Reporter {
             changed
         });
     }
+}
+
+/// Reports a failure after [`REPAIR_GRACE`], unless `pending` is closed by then.
+async fn report_late_repair(sender: watch::Sender<Report>, mut pending: oneshot::Sender<()>) {
+    let _ = tokio::time::timeout(REPAIR_GRACE, pending.closed()).await;
+
+    // `pending` is checked under the lock of the report. Otherwise, the failure could replace the report of the finished repair.
+    sender.send_if_modified(|report| {
+        let is_late = !pending.is_closed() && report.state == EnforcementState::Enforcing;
+        if is_late {
+            report.state = EnforcementState::Failed;
+            report.message =
+                "another process has changed the table, and the repair has not finished".to_owned();
+        }
+        is_late
+    });
 }

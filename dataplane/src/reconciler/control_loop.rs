@@ -213,6 +213,7 @@ impl<N: Nft> ControlLoop<N> {
             for action in self.controller.step(event, self.now()) {
                 events.extend(self.performer.perform(action, self.controller.table()).await);
             }
+            self.performer.set_repair_pending(self.controller.is_repair_pending());
         }
     }
 

@@ -122,6 +122,10 @@ impl<N: Nft> Performer<N> {
         }
     }
 
+    pub(super) fn set_repair_pending(&mut self, is_pending: bool) {
+        self.reporter.set_repair_pending(is_pending);
+    }
+
     pub(super) fn read_live_trace(&mut self) -> Option<Event> {
         self.live_trace.read()
     }

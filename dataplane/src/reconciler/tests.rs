@@ -24,6 +24,7 @@ use crate::policy::Calculator;
 use crate::reconciler::control_loop::STOP_TIMEOUT;
 use crate::reconciler::controller::RETRY_MAX;
 use crate::reconciler::controller::save_timer::SAVE_DELAY;
+use crate::report::REPAIR_GRACE;
 use crate::rule_renderer::golden_case::updates;
 use crate::rule_renderer::render;
 use crate::saved_ruleset::{RulesetWriter, last_revision};
@@ -34,6 +35,9 @@ struct Shared {
     fake: Arc<Mutex<FakeNft>>,
     /// Wakes the reader of events after each access, which may have caused one.
     accessed: Arc<Notify>,
+    /// Listings hang while a test holds the first lock, and transactions while it holds the second.
+    listings: Arc<tokio::sync::Mutex<()>>,
+    changes: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Shared {
@@ -61,6 +65,7 @@ impl Nft for Shared {
     }
 
     async fn list(&mut self) -> Result<Actual, NftError> {
+        drop(self.listings.lock().await);
         self.now(async |fake| fake.list().await)
     }
 
@@ -69,6 +74,7 @@ impl Nft for Shared {
     }
 
     async fn run(&mut self, transaction: &[Operation]) -> Result<Generations, NftError> {
+        drop(self.changes.lock().await);
         self.now(async |fake| fake.run(transaction).await)
     }
 
@@ -294,6 +300,28 @@ async fn failure_is_reported_and_retried() {
         .unwrap();
     running.until(|report| report.state == EnforcementState::Failed).await;
     running.until(|report| report.state == EnforcementState::Enforcing).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn changed_table_is_not_reported_as_enforcing_while_nft_hangs() {
+    let fake = Shared::default();
+    let mut running = Running::enforcing(fake.clone()).await;
+    let flush = [Operation::FlushChain { name: "input".to_owned() }];
+
+    // In the last case, the other process has left the table as it was.
+    for (lock, change) in [(&fake.listings, &flush[..]), (&fake.changes, &flush), (&fake.listings, &[])] {
+        let hanging = lock.lock().await;
+        fake.with(|fake| fake.commit_foreign(change, "nft", "changed the table"));
+
+        tokio::time::sleep(REPAIR_GRACE / 2).await;
+        assert_eq!(running.report.borrow().state, EnforcementState::Enforcing);
+        tokio::time::sleep(REPAIR_GRACE).await;
+        assert_eq!(running.report.borrow().state, EnforcementState::Failed);
+
+        drop(hanging);
+        let report = running.until(|report| report.state == EnforcementState::Enforcing).await;
+        assert_eq!(report.message, "");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -129,6 +129,11 @@ impl Drift {
         !self.is_pending() && self.recheck.is_none()
     }
 
+    /// Whether there are differences, or a process was seen to change the table and no listing has followed yet.
+    pub(super) fn is_pending_or_unchecked(&self) -> bool {
+        self.is_pending() || !self.processes.is_empty()
+    }
+
     /// Whether there are differences to undo.
     pub(super) fn is_pending(&self) -> bool {
         !self.differences.is_empty()

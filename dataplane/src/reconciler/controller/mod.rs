@@ -205,6 +205,11 @@ impl Controller {
         matches!(self.state, State::Starting(Start::Kept)) && self.drift.is_settled()
     }
 
+    /// Whether the report says that the policy is in force, although another process has changed the table since.
+    pub(super) fn is_repair_pending(&self) -> bool {
+        matches!(self.state, State::Enforced) && self.drift.is_pending_or_unchecked()
+    }
+
     fn on_input(&mut self, input: Input) {
         self.calculation.note_input(&input);
 
