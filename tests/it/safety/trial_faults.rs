@@ -92,6 +92,19 @@ fn quorum_lost_between_check_and_commit() {
     hosts.wait_open([phase == "Aborted"; 3]);
 }
 
+#[test]
+fn abort_names_a_dead_leader_that_still_enforces_the_trial() {
+    let mut hosts = Hosts::new();
+    hosts.cluster.make_leader(0);
+    hosts.start(1);
+    hosts.cluster.nodes[0].kill();
+    hosts.cluster.wait_leader(&[1, 2]);
+
+    let aborted = hosts.cluster.ctl(1, &["trial", "abort"]);
+    assert!(aborted.code == 0 && aborted.err.contains("may stay in force on host1 until"), "{aborted:?}");
+    hosts.wait_open([false, true, true]);
+}
+
 /// A trial whose time is over at one follower, while the other one still accepts a confirmation.
 struct Race {
     hosts: Hosts,

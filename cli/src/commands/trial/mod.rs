@@ -88,7 +88,7 @@ pub(crate) async fn run(command: Trial, env: &mut Environment) -> Result<ExitSta
                     note_end(env, &revision, is_change);
                     env.console.say_either(
                         &format!("Trial {} has ended. Revision {revision} is in force.\n", trial.name()),
-                        format!("Reverted trial {}. The earlier rules are in force.\n", trial.name()),
+                        format!("Reverted trial {}.\n", trial.name()),
                     );
                     reverted::print(env, &client, trial.name()).await;
                     Ok(ExitStatus::Success)
@@ -239,7 +239,10 @@ async fn status(args: &TrialShow, env: &mut Environment) -> Result<ExitStatus, C
     // Nobody waits for the end of a detached trial, so a person learns here what is in force.
     let is_for_person = env.console.will_show_view(format) && !format.is_wide();
     if has_reverted && is_for_person && args.trial.name.is_none() {
-        reverted::print(env, &client, name).await;
+        if !trial.is_time_over(now) {
+            reverted::print_late_hosts(env, &client, &trial).await;
+        }
+        reverted::print_earlier_state(env, &client, spec).await;
     }
     Ok(ExitStatus::Success)
 }

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use appliance_protocol::OpenEnum;
+use appliance_resources::expiry::Time;
+use appliance_resources::kinds::trial::RETURN_DELAY;
 use appliance_resources::{Trial, TrialPhase, TrialSpec, TrialStatus};
 use serde_json::Value;
 
@@ -43,6 +45,12 @@ impl State {
         let (name, revision) = (object::name(trial).to_owned(), object::version(trial).to_owned());
         State { name, revision, phase, spec, status }
     }
+
+    /// Whether each kernel has ended the trial by itself. It compares the clocks of two machines, so it is only an estimate.
+    pub(super) fn is_time_over(&self, now: Time) -> bool {
+        let seconds = (self.spec.duration() + RETURN_DELAY).as_secs();
+        self.status.started_at.parse().is_ok_and(|start: Time| start.0.saturating_add(seconds) < now.0)
+    }
 }
 
 #[cfg(test)]
@@ -50,6 +58,16 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn time_is_over_when_the_kernels_have_reverted() {
+        let trial = State::read(
+            &json!({"spec": {"duration": "60s"}, "status": {"startedAt": "2026-01-01T00:00:00Z"}}),
+        );
+
+        assert!(!trial.is_time_over("2026-01-01T00:01:05Z".parse().unwrap()));
+        assert!(trial.is_time_over("2026-01-01T00:01:06Z".parse().unwrap()));
+    }
 
     #[test]
     fn trial_of_a_newer_node_is_read() {
