@@ -45,6 +45,15 @@ pub(crate) async fn check_revision(client: &Client, revision: u64) {
     check(client, between(revision, revision)).await;
 }
 
+/// Why the revision that has ended a trial is not in force everywhere. Here a script waits too, and the outcome stays as it is.
+pub(crate) async fn wait_for_revision(client: &Client, revision: u64) -> Option<NotInForce> {
+    // An older node cannot tell which hosts enforce a change.
+    client.has_silent_hosts()?;
+
+    let _activity = client.progress().begin("waiting until the hosts have reverted");
+    poll(between(revision, revision), async |query| ask(client, query).await).await
+}
+
 fn between(first: u64, last: u64) -> EnforcementQuery {
     EnforcementQuery { after: first.checked_sub(1), revision: Some(last), only_silent: false }
 }

@@ -101,7 +101,7 @@ fn abort_names_a_dead_leader_that_still_enforces_the_trial() {
     hosts.cluster.wait_leader(&[1, 2]);
 
     let aborted = hosts.cluster.ctl(1, &["trial", "abort"]);
-    assert!(aborted.code == 0 && aborted.err.contains("may stay in force on host1 until"), "{aborted:?}");
+    assert!(aborted.code == 0 && aborted.err.contains("may stay in force on h1 until"), "{aborted:?}");
     hosts.wait_open([false, true, true]);
 }
 

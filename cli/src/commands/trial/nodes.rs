@@ -18,7 +18,7 @@ use crate::facts::lagging::NotInForce;
 use crate::output::first_names;
 use crate::views::words::many;
 
-/// How long the nodes have to begin or end a trial. Most need less than a second.
+/// How long the nodes have to begin. Most need less than a second.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The pause between two requests for the reports.
@@ -73,16 +73,10 @@ pub(super) async fn wait(client: &Client, trial: &State) -> Result<Nodes, Comman
 
 /// Reads the reports of all nodes.
 pub(super) async fn read(client: &Client, trial: &State) -> Result<Nodes, CommandError> {
-    let (members, reports) = members_and_reports(client).await?;
-    Ok(of(members.iter().map(String::as_str), &reports, trial))
-}
-
-async fn members_and_reports(client: &Client) -> Result<(Vec<String>, Vec<NodeReport>), CommandError> {
     let status = cluster_status::read(&client.get(path::STATUS).await?)?;
     let reports = client.get(&collection_path(Kind::NodeReport, None)).await?;
-
-    let members = status.members.into_iter().filter(|member| member.role != MemberRole::Removed);
-    Ok((members.map(|member| member.name).collect(), NodeReport::read_list(&reports)))
+    let members = status.members.iter().filter(|member| member.role != MemberRole::Removed);
+    Ok(of(members.map(|member| member.name.as_str()), &NodeReport::read_list(&reports), trial))
 }
 
 /// Counts the TCP connections that began during a trial and outlived it, as in `2 on host1, 5 on host2`. `None` if no node reports any in
@@ -96,36 +90,6 @@ pub(super) async fn connections(client: &Client, trial: &str) -> Option<String> 
         Some(format!("{count} on {}", report.node))
     });
     Some(counts.collect::<Vec<_>>().join(", ")).filter(|counts| !counts.is_empty())
-}
-
-/// Waits until all hosts report that they do not enforce an aborted trial, but not longer than [`BEGIN_TIMEOUT`]. Returns the other
-/// hosts, for example those whose node has stopped or whose nft fails. `None` if the reports cannot be read.
-pub(super) async fn still_enforcing(client: &Client, trial: &str) -> Option<Vec<String>> {
-    let started = Instant::now();
-    let _activity = client.progress().begin("waiting for the hosts to revert");
-
-    loop {
-        let response = tokio::time::timeout(BEGIN_TIMEOUT, members_and_reports(client)).await;
-        let (mut hosts, reports) = response.ok()?.ok()?;
-        let report_of = |host: &str| reports.iter().find(|report| report.node == host);
-
-        // A new leader has no report of a host that has stopped before the election.
-        hosts.retain(|host| report_of(host).is_none_or(|report| enforces(report, trial)));
-
-        let is_disconnected =
-            |host: &String| report_of(host).is_some_and(|report| report.disconnected.is_some());
-        if hosts.iter().all(is_disconnected) || started.elapsed() >= BEGIN_TIMEOUT {
-            return Some(hosts);
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-}
-
-fn enforces(report: &NodeReport, trial: &str) -> bool {
-    report
-        .trial
-        .as_ref()
-        .is_some_and(|found| found.name == trial && found.state == Known(TrialState::InForce))
 }
 
 /// Classifies each member by what its report says about the trial.
