@@ -48,7 +48,7 @@ const RARE = [
   ['Answer', 'resources/analysis/src/tracer/answer.rs', 'Remark', 'kind text'],
   ['Block', 'resources/analysis/src/exposure/host.rs', 'Block', 'host'],
   ['BlockedAddress', 'resources/protocol/src/queries/exposure.rs', 'AddressStatus', 'notes'],
-  ['Cause', 'resources/analysis/src/blocked_address.rs', 'Cause', 'list owner host expires'],
+  ['Cause', 'resources/analysis/src/blocked_address.rs', 'MatchingBlock', 'list owner host expires'],
   ['Cluster', 'resources/protocol/src/status.rs', 'ClusterStatus', 'alarmParts'],
   ['Decision', 'resources/analysis/src/traffic/flow.rs', 'Description', 'command'],
   ['EndpointReport', 'resources/src/kinds/node_report.rs', 'EndpointReport', 'reason unlistedPolicies profiles'],
@@ -157,14 +157,18 @@ class Declarations {
   }
 }
 
-/** The names of the RARE fields that their structs have. */
+/** The names of the RARE fields. Each must be in its struct, even if this run has seen it in a response. */
 function rareFields() {
   return RARE.flatMap(([type, file, struct, fields]) => {
-    const [source] = readFileSync(file, 'utf8').match(new RegExp(`struct ${struct}\\b[^]*?\\n *}`)) ?? [''];
+    const pattern = new RegExp(`struct ${struct}\\b[^]*?\\n *}`);
+    const [source] = readFileSync(file, 'utf8').match(pattern) ?? assert.fail(`RARE names the struct ${struct}, which ${file} lacks`);
     const declared = source.matchAll(/(?:rename = |^ *)"(\w+)"[^:]*:|^ *(?:pub\S* )?(\w+):/gm);
     const names = [...declared].map(([, renamed, plain]) => renamed ?? plain.replace(/_(.)/g, (_, letter) => letter.toUpperCase()));
 
-    return fields.split(' ').filter(name => names.includes(name)).map(name => `${type}.${name}`);
+    return fields.split(' ').map(name => {
+      assert.ok(names.includes(name), `RARE names the field ${name}, which the struct ${struct} in ${file} lacks`);
+      return `${type}.${name}`;
+    });
   });
 }
 
