@@ -33,6 +33,9 @@ const MISSING_MODULES_MAX: usize = 16;
 /// How long a change by another process may stay unchecked or unrepaired before the report says so. Most repairs take milliseconds.
 pub(crate) const REPAIR_GRACE: Duration = Duration::from_secs(2);
 
+/// Follows the reason why the policy is not in force yet.
+const LISTS_MISSING: &str = "; blocks and long lists are still loading";
+
 /// A time as it is in the report, in whole seconds.
 pub fn format_time(time: OffsetDateTime) -> String {
     time.replace_nanosecond(0).unwrap_or(time).format(&Rfc3339).unwrap_or_default()
@@ -46,6 +49,8 @@ pub(crate) struct Reporter {
     /// When the kernel enforces the policy again, if an operator has disarmed this host.
     disarmed_until: Option<String>,
     is_too_old: bool,
+    /// Whether the last ruleset is in force without its long lists.
+    are_lists_missing: bool,
     missing_modules: Vec<MissingModule>,
     boot_folders: BootFolders,
     sender: watch::Sender<Report>,
@@ -62,6 +67,7 @@ impl Reporter {
             desired: Arc::default(),
             disarmed_until: None,
             is_too_old: false,
+            are_lists_missing: false,
             missing_modules: Vec::new(),
             boot_folders,
             sender,
@@ -87,6 +93,7 @@ impl Reporter {
         // A command that sees its revision must also see that it cannot be saved.
         self.check_saves();
 
+        self.are_lists_missing = false;
         self.report.revision = revision;
         self.report.state = EnforcementState::Enforcing;
         self.report.message.clear();
@@ -185,6 +192,12 @@ impl Reporter {
         self.publish();
     }
 
+    /// Reports whether the last ruleset still lacks its long lists.
+    pub(crate) fn set_lists_missing(&mut self, are_missing: bool) {
+        self.are_lists_missing = are_missing;
+        self.publish();
+    }
+
     /// Reports that the last change failed. The old policy is still in force.
     pub(crate) fn failed(&mut self, reason: String) {
         if self.report.state != EnforcementState::WaitingForSync {
@@ -246,7 +259,7 @@ impl Reporter {
 
     /// Sends the report if it has changed. The state of a host that is disarmed, too old or held replaces the usual one.
     fn publish(&self) {
-        let report = match &self.disarmed_until {
+        let mut report = match &self.disarmed_until {
             Some(until) => Cow::Owned(Report {
                 state: EnforcementState::Disarmed,
                 message: format!("disarmed by an operator until {until}: the policy is not enforced"),
@@ -264,6 +277,10 @@ impl Reporter {
             }),
             None => Cow::Borrowed(&self.report),
         };
+        if self.are_lists_missing && self.disarmed_until.is_none() {
+            report.to_mut().message.push_str(LISTS_MISSING);
+        }
+
         self.sender.send_if_modified(|published| {
             let changed = *published != *report;
             if changed {

@@ -29,6 +29,18 @@ pub struct Actual {
     pub unions: BTreeMap<String, Union>,
 }
 
+/// A set with more members is *long*. Reading it back from the kernel takes too much time for a regular listing.
+pub const LONG_SET_MEMBERS: usize = 10_000;
+
+/// A listing that lacks the members of long sets.
+#[derive(Clone, Debug, Default)]
+pub struct Outline {
+    /// The table, in which each long set is [`ActualSet::Unreadable`].
+    pub table: Actual,
+    /// The names of the long sets.
+    pub unread: Vec<String>,
+}
+
 /// A named set in the kernel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ActualSet {

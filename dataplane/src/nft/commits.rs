@@ -19,6 +19,8 @@ const TRANSACTIONS_MAX: usize = 256;
 pub enum CommitKind {
     /// This process changed our table.
     Own,
+    /// Probably this process changed our table, but other processes committed at the same time.
+    ProbablyOwn,
     /// Another process changed our table.
     Foreign,
     /// Only other tables were changed.
@@ -65,7 +67,8 @@ impl Commits {
             _ if commit.changes.is_empty() => CommitKind::OtherTable,
             Some(own) if !own.has_event => {
                 own.has_event = true;
-                CommitKind::Own
+                let was_alone = own.after == own.before.wrapping_add(1);
+                if was_alone { CommitKind::Own } else { CommitKind::ProbablyOwn }
             }
             _ => CommitKind::Foreign,
         }
@@ -95,7 +98,7 @@ mod tests {
     use super::*;
 
     fn commit(generation: u32, changes: &str) -> Commit {
-        Commit { generation, changes: changes.to_owned(), process: "nft (pid 1)".to_owned() }
+        Commit { generation, changes: changes.to_owned(), sets: [].into(), process: "nft (pid 1)".to_owned() }
     }
 
     fn committed(before: u32, after: u32) -> Generations {
@@ -121,7 +124,7 @@ mod tests {
         commits.record(committed(7, 10));
         assert!(!commits.is_known(10), "the events of the other commits have not arrived");
         assert_eq!(commits.classify(&commit(8, "")), CommitKind::OtherTable);
-        assert_eq!(commits.classify(&commit(9, "added set s")), CommitKind::Own);
+        assert_eq!(commits.classify(&commit(9, "added set s")), CommitKind::ProbablyOwn);
         assert_eq!(commits.classify(&commit(10, "deleted the table")), CommitKind::Foreign);
         assert!(commits.is_known(10));
     }

@@ -7,14 +7,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use ipnet::IpNet;
 
-use appliance_dataplane::nft::actual::{Actual, ActualChain, ActualRule, ActualSet};
+use appliance_dataplane::nft::actual::{
+    Actual, ActualChain, ActualRule, ActualSet, LONG_SET_MEMBERS, Outline,
+};
 use appliance_dataplane::nft::elements::{Element, Elements};
 use appliance_dataplane::nft::fingerprint::Fingerprint;
 use appliance_dataplane::nft::netlink::events::{Commit, KernelEvent};
 use appliance_dataplane::nft::plan::{LoadMode, plan};
-use appliance_dataplane::nft::ruleset::{Expr, Rule, Ruleset};
+use appliance_dataplane::nft::ruleset::{Expr, Rule, Ruleset, Set};
 use appliance_dataplane::nft::transaction::{Operation, Transaction};
 use appliance_dataplane::nft::{Generations, Nft, NftError, script};
 
@@ -31,6 +34,8 @@ pub(crate) struct FakeNft {
     pub(crate) log: Vec<Transaction>,
     /// How often the table was listed.
     pub(crate) listings: usize,
+    /// How often the members of long sets were read.
+    pub(crate) long_reads: usize,
     /// Rules with this text in their label are refused, as if the kernel did not support them.
     pub(crate) refused_label: Option<String>,
     /// How many of the next transactions fail as if nft could not run.
@@ -55,9 +60,24 @@ impl FakeNft {
     pub(crate) fn commit_foreign(&mut self, transaction: &[Operation], process: &str, changes: &str) {
         if let Ok(next) = self.table_after(transaction) {
             self.commit(next, transaction);
-            let (changes, process) = (changes.to_owned(), process.to_owned());
-            self.events.push(KernelEvent::Commit(Commit { generation: self.generation, changes, process }));
+            self.announce(transaction, process, changes);
         }
+    }
+
+    fn announce(&mut self, transaction: &[Operation], process: &str, changes: &str) {
+        let set = |operation: &Operation| match operation {
+            Operation::AddSet { name, .. }
+            | Operation::ChangeSet { name, .. }
+            | Operation::RefillSet { name, .. } => Some(name.clone()),
+            _ => None,
+        };
+
+        self.events.push(KernelEvent::Commit(Commit {
+            generation: self.generation,
+            changes: changes.to_owned(),
+            sets: transaction.iter().filter_map(set).collect(),
+            process: process.to_owned(),
+        }));
     }
 
     fn table_after(&self, transaction: &[Operation]) -> Result<Actual, NftError> {
@@ -225,6 +245,29 @@ impl Nft for FakeNft {
         Ok(self.listed())
     }
 
+    async fn outline(&mut self) -> Result<Outline, NftError> {
+        let mut outline = Outline { table: self.list().await?, unread: Vec::new() };
+
+        for (name, listed) in &mut outline.table.sets {
+            if let ActualSet::Known(set) = listed
+                && set.elements.len() > LONG_SET_MEMBERS
+            {
+                *listed = ActualSet::Unreadable(Set::new(set.kind, Elements::new()));
+                outline.unread.push(name.clone());
+            }
+        }
+        Ok(outline)
+    }
+
+    fn read_members(&mut self, mut part: Actual) -> BoxFuture<'static, Result<Actual, NftError>> {
+        self.long_reads += 1;
+
+        for (name, set) in &mut part.sets {
+            *set = self.actual.sets.get(name).cloned().unwrap_or(ActualSet::Unknown);
+        }
+        Box::pin(std::future::ready(Ok(part)))
+    }
+
     async fn text(&mut self) -> Result<Option<String>, NftError> {
         Ok(None)
     }
@@ -236,8 +279,7 @@ impl Nft for FakeNft {
         }
         let next = self.table_after(transaction)?;
         self.commit(next, transaction);
-        let (changes, process) = ("changed".to_owned(), "appliance".to_owned());
-        self.events.push(KernelEvent::Commit(Commit { generation: self.generation, changes, process }));
+        self.announce(transaction, "appliance", "changed");
         Ok(Generations { before: Some(self.generation - 1), after: Some(self.generation) })
     }
 

@@ -7,10 +7,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
 use tracing::{debug, warn};
 
-use crate::nft::actual::{Actual, ActualSet};
+use crate::nft::actual::{Actual, ActualSet, LONG_SET_MEMBERS, Outline};
 use crate::nft::command::NftCommand;
 use crate::nft::netlink::events::{Events, KernelEvent};
 use crate::nft::netlink::{Netlink, NetlinkError, SetChange};
@@ -100,8 +101,7 @@ impl Kernel {
         matches!(result, Ok(Ok(true)))
     }
 
-    async fn list_by_netlink(&self, netlink: Arc<Netlink>) -> Result<Actual, NftError> {
-        let unavailable = |error| NftError::Unavailable(format!("cannot list the table: {error}"));
+    async fn list_by_netlink(&self, netlink: Arc<Netlink>, limit: usize) -> Result<Outline, NftError> {
         let (reader, table) = (netlink.clone(), self.table.clone());
         let structure = on_thread(move || reader.structure(&table)).await.map_err(unavailable)?;
         let terse = match structure.map_err(unavailable)? {
@@ -109,8 +109,8 @@ impl Kernel {
             None => self.parse(self.command.list_terse_json(&self.table).await?)?,
         };
         let table = self.table.clone();
-        let listed = on_thread(move || netlink.with_members(&table, terse)).await.map_err(unavailable)?;
-        listed.map_err(unavailable)
+        let listed = on_thread(move || netlink.with_members(&table, terse, limit)).await;
+        listed.flatten().map_err(unavailable)
     }
 
     /// Parses nft's listing, which is `None` if the table does not exist.
@@ -126,15 +126,31 @@ impl Kernel {
         Ok(actual)
     }
 
-    /// Lists the table by netlink, or else with nft. Netlink fails, for example, if another process deletes a set during the listing.
-    async fn list_table(&self) -> Result<Actual, NftError> {
-        if let Some(netlink) = &self.netlink {
-            match self.list_by_netlink(netlink.clone()).await {
-                Ok(actual) => return Ok(actual),
-                Err(error) => debug!("{error}"),
+    /// Lists the table by netlink, without the members of sets that have more than `limit`. Netlink fails, for example, if another
+    /// process deletes a set during the listing. Then nft lists the whole table.
+    async fn list_table(&mut self, limit: usize) -> Result<Outline, NftError> {
+        let by_netlink = match self.netlink.clone() {
+            Some(netlink) => {
+                self.list_by_netlink(netlink, limit).await.inspect_err(|error| debug!("{error}")).ok()
             }
+            None => None,
+        };
+        let outline = match by_netlink {
+            Some(outline) => outline,
+            None => Outline { table: self.parse(self.command.list(&self.table).await?)?, unread: Vec::new() },
+        };
+
+        let members = |set: &ActualSet| if let ActualSet::Known(set) = set { members_max(set) } else { 0 };
+        let read: usize = outline.table.sets.values().map(members).sum();
+        self.members = Some(if outline.unread.is_empty() { read } else { usize::MAX });
+        Ok(outline)
+    }
+
+    /// The transactions that fill a large set cause more events than the buffer holds, and lost events cause an audit.
+    fn make_room_for_events(&mut self) {
+        if let Some(events) = &mut self.events {
+            events.empty_buffer();
         }
-        self.parse(self.command.list(&self.table).await?)
     }
 
     async fn run_nft(&mut self, transaction: &[Operation]) -> Result<Generations, NftError> {
@@ -181,6 +197,10 @@ async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static)
     result.await.map_err(std::io::Error::other)
 }
 
+fn unavailable(error: std::io::Error) -> NftError {
+    NftError::Unavailable(format!("cannot list the table: {error}"))
+}
+
 /// The block of `table` in a text listing of several.
 fn block<'a>(listing: &'a str, table: &str) -> Option<&'a str> {
     let from_start = &listing[listing.find(&format!("table inet {table} {{\n"))?..];
@@ -218,10 +238,19 @@ fn members_max(set: &Set) -> usize {
 
 impl Nft for Kernel {
     async fn list(&mut self) -> Result<Actual, NftError> {
-        let actual = self.list_table().await?;
-        let members = |set: &ActualSet| if let ActualSet::Known(set) = set { members_max(set) } else { 0 };
-        self.members = Some(actual.sets.values().map(members).sum());
-        Ok(actual)
+        Ok(self.list_table(usize::MAX).await?.table)
+    }
+
+    async fn outline(&mut self) -> Result<Outline, NftError> {
+        self.list_table(if self.events.is_some() { LONG_SET_MEMBERS } else { usize::MAX }).await
+    }
+
+    fn read_members(&mut self, part: Actual) -> BoxFuture<'static, Result<Actual, NftError>> {
+        let table = self.table.clone();
+        // A listing occupies its socket until it ends, so this one gets a socket of its own.
+        let read = move || Netlink::open()?.with_members(&table, part, usize::MAX);
+
+        Box::pin(async { Ok(on_thread(read).await.flatten().map_err(unavailable)?.table) })
     }
 
     async fn dormant(&mut self) -> Result<bool, NftError> {
@@ -240,10 +269,7 @@ impl Nft for Kernel {
 
     async fn run(&mut self, transaction: &[Operation]) -> Result<Generations, NftError> {
         self.members = self.members.map(|known| known.saturating_add(changed_members(transaction)));
-        // The transactions that fill a large set cause more events than the buffer holds, and lost events cause an audit.
-        if let Some(events) = &mut self.events {
-            events.empty_buffer();
-        }
+        self.make_room_for_events();
 
         if let [only @ Operation::AddRule { chain, rule }] = transaction
             && only.adds_hold()
@@ -267,6 +293,8 @@ impl Nft for Kernel {
 
     async fn load(&mut self, script: String) -> Result<Generations, NftError> {
         self.members = None;
+        self.make_room_for_events();
+
         let before = self.generation()?;
         self.command.load(script).await?;
         Ok(Generations { before, after: self.generation()? })

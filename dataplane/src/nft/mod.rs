@@ -2,7 +2,8 @@
 //!
 //! `ruleset` is the wanted table, `actual` the table in the kernel. `diff` finds the differences, `plan` orders them
 //! into transactions, and `Nft` runs those. `kernel` implements `Nft` with the `nft` program (`command`) and netlink;
-//! `fake` implements it in memory for tests. `script` writes a table as text for people and for the boot unit.
+//! `fake` implements it in memory for tests. `script` writes a table as text for people and for the boot unit, which
+//! loads long lists in `steps`.
 //! `feature_probe` finds the `features` that the kernel lacks, and `stand_ins` replaces the statements that need them.
 //! The comment of each rule has its `fingerprint`, by which rules are compared, and its `rule_label`, which says what it stands for.
 
@@ -34,6 +35,7 @@ pub mod script;
 mod shell_script;
 pub(crate) mod stand_ins;
 mod statement;
+pub mod steps;
 pub mod summary;
 pub mod transaction;
 
@@ -41,7 +43,9 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::time::Duration;
 
-pub use actual::Actual;
+use futures_util::future::BoxFuture;
+
+pub use actual::{Actual, Outline};
 pub use command::{NftVersion, ProbeError, probe};
 pub use features::Feature;
 pub use kernel::Kernel;
@@ -61,6 +65,14 @@ pub trait Nft: Send {
     fn dormant(&mut self) -> impl Future<Output = Result<bool, NftError>> + Send;
     /// Lists the table.
     fn list(&mut self) -> impl Future<Output = Result<Actual, NftError>> + Send;
+    /// Lists the table without the members of long sets. It may be implemented only if [`Nft::events`] announces all commits.
+    fn outline(&mut self) -> impl Future<Output = Result<Outline, NftError>> + Send {
+        async { Ok(Outline { table: self.list().await?, unread: Vec::new() }) }
+    }
+    /// Reads the members of the sets in `part`, which are those that an outline has left out. Other calls need not wait for the result.
+    fn read_members(&mut self, part: Actual) -> BoxFuture<'static, Result<Actual, NftError>> {
+        Box::pin(std::future::ready(Ok(part)))
+    }
     /// The table as nft's text, with counters and without the members of sets. `None` if it does not exist.
     fn text(&mut self) -> impl Future<Output = Result<Option<String>, NftError>> + Send;
     /// Commits a transaction completely or not at all.
@@ -68,7 +80,7 @@ pub trait Nft: Send {
         &mut self,
         transaction: &[Operation],
     ) -> impl Future<Output = Result<Generations, NftError>> + Send;
-    /// Commits a script of [`script::boot`], which replaces the table.
+    /// Commits a script as one transaction. [`steps::load`] loads a saved ruleset with it.
     fn load(&mut self, script: String) -> impl Future<Output = Result<Generations, NftError>> + Send;
     /// Checks whether the kernel would accept a transaction.
     fn check(&mut self, transaction: &[Operation]) -> impl Future<Output = Result<(), NftError>> + Send;

@@ -18,24 +18,42 @@ const STAND_IN: &str = "#instead:";
 /// The whole table, `table inet … { … }`. Each rule has its fingerprint in its comment, as in the kernel, so a table
 /// that was loaded at boot need not be written again.
 pub fn ruleset(ruleset: &Ruleset) -> String {
-    table(ruleset, |name, chain| block("chain", name, &chain_lines(chain)))
+    table(ruleset, &|_, _| None, |name, chain| block("chain", name, &chain_lines(chain)))
 }
 
-fn table(ruleset: &Ruleset, chain_block: impl Fn(&str, &Chain) -> String) -> String {
-    let mut text = format!("table inet {} {{\n", ruleset.table);
-    let mut blocks = Vec::new();
-    blocks.extend(ruleset.sets.iter().map(|(name, set)| block("set", name, &set_lines(set))));
+/// Returns the lines that follow the declaration of a set, or `None` for the usual line with all members.
+type MemberLines<'a> = &'a dyn Fn(&str, &Set) -> Option<String>;
+
+fn table(
+    ruleset: &Ruleset,
+    member_lines: MemberLines<'_>,
+    chain_block: fn(&str, &Chain) -> String,
+) -> String {
+    let set_block = |(name, set): (&String, &Set)| match member_lines(name, set) {
+        Some(lines) => format!("  set {name} {{\n    {}\n{lines}  }}\n", set_declaration(set).join("\n    ")),
+        None => block("set", name, &set_lines(set)),
+    };
+
+    let mut blocks = Vec::from_iter(ruleset.sets.iter().map(set_block));
     blocks.extend(ruleset.maps.iter().map(|(name, map)| block("map", name, &map_lines(map))));
     blocks.extend(ruleset.chains.iter().map(|(name, chain)| chain_block(name, chain)));
-    text.push_str(&blocks.join("\n"));
-    text.push_str("}\n");
-    text
+    format!("table inet {} {{\n{}}}\n", ruleset.table, blocks.join("\n"))
 }
 
 /// A script for `nft -f` that replaces the table in the kernel by `wanted`. The next kernel may lack a module, so comments have the
 /// stand-ins.
 pub fn boot(wanted: &Ruleset) -> String {
-    replacing(&wanted.table, &table(wanted, block_with_stand_ins))
+    boot_with(wanted, &|_, _| None)
+}
+
+/// The same with other lines for the members of some sets.
+pub(super) fn boot_with(wanted: &Ruleset, member_lines: MemberLines<'_>) -> String {
+    replacing(&wanted.table, &table(wanted, member_lines, block_with_stand_ins))
+}
+
+/// The text that adds these sets and chains at the end of a script of [`boot`].
+pub(crate) fn boot_addition(part: &Ruleset) -> String {
+    table(part, &|_, _| None, block_with_stand_ins)
 }
 
 fn block_with_stand_ins(name: &str, chain: &Chain) -> String {
@@ -149,12 +167,18 @@ fn block(kind: &str, name: &str, lines: &[String]) -> String {
 
 /// The lines in the block of a set. A timed set is empty after it was loaded.
 pub(crate) fn set_lines(set: &Set) -> Vec<String> {
+    let elements: Vec<String> = set.elements.iter().filter(|_| !set.timed).map(ToString::to_string).collect();
+    set_declaration(set).into_iter().chain(element_line(&elements)).collect()
+}
+
+/// The same without the members.
+pub(super) fn set_declaration(set: &Set) -> Vec<String> {
     let kind = format!("type {}", set_types(set.kind).join(" . "));
+    let size = set.kind.declared_size().map(|size| format!("size {size}"));
     let flags = set_flags(set.kind, set.timed);
     let flags = (!flags.is_empty()).then(|| format!("flags {}", flags.join(",")));
-    let elements: Vec<String> = set.elements.iter().filter(|_| !set.timed).map(ToString::to_string).collect();
-    let size = set.kind.declared_size().map(|size| format!("size {size}"));
-    [kind].into_iter().chain(size).chain(flags).chain(element_line(&elements)).collect()
+
+    [kind].into_iter().chain(size).chain(flags).collect()
 }
 
 /// The lines in the block of a map.

@@ -2,15 +2,18 @@
 //!
 //! After a restart, the last enforced ruleset is known only as a script. Script and listing both have the members of
 //! sets and maps, and the fingerprints of the rules in each chain. Only scripts from [`script::boot`] can be
-//! summarized, with the changes of blocks that `saved_ruleset` appends.
+//! summarized, also in `steps` and with the changes that `saved_ruleset` appends.
 
-use std::collections::BTreeMap;
-use std::hash::{DefaultHasher, Hasher};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
-use crate::nft::actual::{Actual, ActualHook, ActualSet, Difference, compare};
+use appliance_resources::compact::CollectMap;
+use ipnet::IpNet;
+
+use crate::nft::actual::{Actual, ActualHook, ActualSet, Difference, LONG_SET_MEMBERS, compare};
 use crate::nft::fingerprint::Fingerprint;
-use crate::nft::ruleset::DNS;
-use crate::nft::script;
+use crate::nft::ruleset::{DNS, Element, Elements, Set};
+use crate::nft::{script, steps};
 
 /// Stands for content that cannot be read.
 const UNREADABLE: &str = "?";
@@ -23,15 +26,44 @@ pub struct TableSummary(BTreeMap<String, Content>);
 struct Content {
     /// All lines except that of the members.
     lines: Vec<String>,
-    /// The sum of the hashes of the members, which does not depend on the order of their changes.
-    members: u64,
+    /// The members that are addresses or networks.
+    nets: Elements,
+    other_members: BTreeSet<String>,
 }
 
 impl Content {
+    fn of_set(set: &Set) -> Content {
+        // Only a set of addresses can be long, and sharing its members is faster than writing and parsing them.
+        let has_nets = !set.timed && set.elements.iter().next().is_some_and(|first| first.net().is_some());
+        if !has_nets {
+            return Content::from_iter(script::set_lines(set));
+        }
+        Content { lines: script::set_declaration(set), nets: set.elements.clone(), ..Content::default() }
+    }
+
     fn push(&mut self, line: &str) {
         match line.strip_prefix("elements = ") {
-            Some(members) => self.members = sum_of_hashes(members),
+            Some(members) => self.change_members(members, true),
             None => self.lines.push(fingerprint_or_text(line)),
+        }
+    }
+
+    /// Adds or removes a list of members, such as `{ 10.0.0.0/8, 192.0.2.1 }`. A line of a step has no braces.
+    fn change_members(&mut self, list: &str, adds: bool) {
+        let members = list.trim_matches(['{', '}', ' ', ',']).split(", ").filter(|member| !member.is_empty());
+
+        for member in members {
+            let net = if member.contains('/') {
+                member.parse().ok()
+            } else {
+                member.parse::<IpAddr>().ok().map(IpNet::from)
+            };
+            match net.map(Element::Net) {
+                Some(net) if adds => self.nets.insert(net),
+                Some(net) => self.nets.remove(&net),
+                None if adds => self.other_members.insert(member.to_owned()),
+                None => self.other_members.remove(member),
+            };
         }
     }
 }
@@ -52,8 +84,11 @@ impl TableSummary {
         let mut summary = TableSummary::default();
         // The set, map or chain whose block is open. Blocks are indented by two spaces, and appended commands are not.
         let mut object: Option<(String, Content)> = None;
-        for line in script.lines() {
+        for (line, step) in script.lines().map(steps::split_mark) {
             match (&mut object, line.strip_prefix("  ")) {
+                (Some((_, content)), Some(members)) if step.is_some() => {
+                    content.change_members(members.trim_start().trim_start_matches("elements ="), true);
+                }
                 (None, Some(begin)) => {
                     object = begin.strip_suffix(" {").map(|name| (name.to_owned(), Content::default()))
                 }
@@ -74,10 +109,7 @@ impl TableSummary {
                 self.0.remove(&format!("{kind} {name}"));
             }
             [verb, "element", "inet", _table, name, members] => {
-                let set = self.0.entry(format!("set {name}")).or_default();
-                let sum = sum_of_hashes(members);
-                set.members =
-                    if verb == "add" { set.members.wrapping_add(sum) } else { set.members.wrapping_sub(sum) };
+                self.0.entry(format!("set {name}")).or_default().change_members(members, verb == "add");
             }
             _ => {}
         }
@@ -87,11 +119,11 @@ impl TableSummary {
     pub fn of_actual(actual: &Actual) -> TableSummary {
         let mut objects = BTreeMap::new();
         for (name, set) in &actual.sets {
-            let lines = match set {
-                ActualSet::Known(set) => script::set_lines(set),
-                ActualSet::Unreadable(_) | ActualSet::Unknown => vec![UNREADABLE.to_owned()],
+            let content = match set {
+                ActualSet::Known(set) => Content::of_set(set),
+                ActualSet::Unreadable(_) | ActualSet::Unknown => Content::from_iter([UNREADABLE.to_owned()]),
             };
-            objects.insert(format!("set {name}"), Content::from_iter(lines));
+            objects.insert(format!("set {name}"), content);
         }
         for (name, map) in &actual.maps {
             let lines = map.as_ref().map_or_else(|| vec![UNREADABLE.to_owned()], script::map_lines);
@@ -122,6 +154,13 @@ impl TableSummary {
         self
     }
 
+    /// The members of each long set.
+    pub(crate) fn into_long_sets(self) -> BTreeMap<String, Elements> {
+        let long = self.0.into_iter().filter(|(_, content)| content.nets.len() > LONG_SET_MEMBERS);
+        long.filter_map(|(object, content)| Some((object.strip_prefix("set ")?.to_owned(), content.nets)))
+            .collect_map()
+    }
+
     /// The differences of `listed` to `self`, in words.
     pub fn differences(&self, listed: &TableSummary) -> Vec<Difference> {
         compare("", &self.0, &listed.0, PartialEq::eq)
@@ -133,24 +172,13 @@ impl TableSummary {
         emptied("chain ") || emptied("map ")
     }
 
-    /// Whether any object of this kind has a rule or a member. Base chains, sets and maps begin with a `type` line.
+    /// Whether any object of this kind has a rule or an interface. Base chains and maps begin with a `type` line.
     fn has_content(&self, kind: &str) -> bool {
         let mut objects = self.0.iter().filter(|(name, _)| name.starts_with(kind));
         objects.any(|(_, content)| {
-            content.members != 0 || content.lines.iter().any(|line| !line.starts_with("type "))
+            !content.other_members.is_empty() || content.lines.iter().any(|line| !line.starts_with("type "))
         })
     }
-}
-
-/// For a list of members: `{ 10.0.0.0/8, 192.0.2.1 }`.
-fn sum_of_hashes(list: &str) -> u64 {
-    let mut sum: u64 = 0;
-    for member in list.trim_start_matches("{ ").trim_end_matches(" }").split(", ") {
-        let mut hasher = DefaultHasher::new();
-        hasher.write(member.as_bytes());
-        sum = sum.wrapping_add(hasher.finish());
-    }
-    sum
 }
 
 /// The fingerprint of a rule; other lines as they are.
@@ -163,10 +191,10 @@ fn fingerprint_or_text(line: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::nft::Operation;
     use crate::nft::ruleset::{
-        Chain, Expr, Family, Hook, HookPoint, Rule, Ruleset, Set, SetKind, Verdict, VerdictMap,
+        Chain, Expr, Family, Hook, HookPoint, Rule, Ruleset, SetKind, Verdict, VerdictMap,
     };
-    use crate::nft::{Element, Operation};
 
     fn ruleset() -> Ruleset {
         let mut ruleset = Ruleset::new("t");

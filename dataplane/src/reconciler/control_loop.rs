@@ -197,7 +197,7 @@ impl<N: Nft> ControlLoop<N> {
         let module_arrived = self.performer.poll(generation, self.controller.table()).await;
         self.feed(module_arrived).await;
 
-        let foreign_change = self.performer.check_generation(generation);
+        let foreign_change = self.performer.find_unannounced_change(generation);
         self.feed(foreign_change).await;
 
         if self.controller.table().stored().is_none() {

@@ -1,8 +1,8 @@
 //! Changes the table in the kernel to the wanted one, and notices changes by other processes.
 //!
 //! It caches the table, so a change needs no listing. The table is listed at the start, for audits, and when the kernel
-//! refuses a transaction because the cache is wrong. Rules that are as wanted are never written again.
-//! A rule for which the kernel has no module gets a stand-in, so that it does not hold back the others.
+//! refuses a transaction because the cache is wrong. A listing leaves out the members of `long_sets`. Rules that are as wanted are never
+//! written again. A rule for which the kernel has no module gets a stand-in, so that it does not hold back the others.
 //!
 //! A *stand-in* replaces a statement, such as `drop` for `reject`. An *audit* lists the table to find *drift*: changes by other processes.
 //!
@@ -21,15 +21,17 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::debug;
 
-use crate::nft::actual::{Actual, ActualSet, Difference};
+use crate::nft::actual::{Actual, ActualSet, Difference, Outline};
 use crate::nft::commits::{CommitKind, Commits};
 use crate::nft::netlink::events::KernelEvent;
 use crate::nft::plan::{LoadMode, plan};
-use crate::nft::{Feature, Nft, NftError, Operation, Rule, Ruleset, SetKind, Transaction, stand_ins};
+use crate::nft::summary::TableSummary;
+use crate::nft::{Feature, Nft, NftError, Operation, Rule, Ruleset, SetKind, Transaction, stand_ins, steps};
 use crate::reconciler::controller::ChangedBy;
+use crate::reconciler::long_sets::{Doubt, LongSets, Members, Seal};
 use crate::reconciler::table_cache::{TableCache, forget_other_rules};
 use crate::rule_renderer::disarm_rules::DISARMED;
-use crate::rule_renderer::trial_rules;
+use crate::rule_renderer::{missing_lists, trial_rules};
 
 /// Attempts to change the table while other processes change it too.
 const ATTEMPTS_MAX: usize = 3;
@@ -41,13 +43,21 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 const TIMEOUT_MIN: Duration = Duration::from_millis(10);
 
 /// The table as one control loop hands it to the next. At the start, a first loop keeps the saved ruleset in force while the store opens.
-/// The loop that follows adopts its listing, because another one takes seconds for large sets.
+/// The loop that follows adopts its listing, so that the table is listed and compared only once.
 #[derive(Clone, Debug)]
 pub struct Listing {
     generation: u32,
     table: Box<Actual>,
+    doubts: BTreeMap<String, Doubt>,
     /// Whether the table was compared with the saved ruleset, and needs no repair.
     is_intact: bool,
+}
+
+/// The first half of an audit.
+pub(super) struct Outlined {
+    generation: Option<u32>,
+    was_dormant: bool,
+    outline: Outline,
 }
 
 /// The table in one kernel.
@@ -57,6 +67,7 @@ pub(super) struct Enforcer<N> {
     /// The generation of the kernel at the last listing.
     listed_at: Option<u32>,
     commits: Commits,
+    long_sets: LongSets,
     /// Changes by other processes that `enforce` found. They are reported later.
     found_drift: Vec<Difference>,
     /// The digests of the chains that the last process left, until the first change.
@@ -77,6 +88,7 @@ impl<N: Nft> Enforcer<N> {
             cache: TableCache::Empty,
             listed_at: None,
             commits: Commits::default(),
+            long_sets: LongSets::default(),
             found_drift: Vec::new(),
             saved_digests: BTreeMap::new(),
             has_new_learned_sets: false,
@@ -238,14 +250,27 @@ impl<N: Nft> Enforcer<N> {
         Ok(self.nft.expires_in(set)?.is_some())
     }
 
-    /// Replaces the table by a saved script.
+    /// Replaces the table by a saved script. It succeeds even if the long lists cannot be loaded, because the rules are in force then.
     pub(super) async fn load(&mut self, script: String) -> Result<(), NftError> {
         self.cache = TableCache::Empty;
         self.has_new_learned_sets = true;
-        let committed = self.nft.load(script).await?;
+        for committed in steps::load(&mut self.nft, &script).await? {
+            self.commits.record(committed);
+        }
         self.saved_digests.clear();
-        self.commits.record(committed);
-        self.audit().await.map(drop)
+
+        let outlined = self.outline().await?;
+        let mut members = Members::new();
+        if self.needs_saved_members(&outlined) {
+            members = TableSummary::of_script(&script).into_long_sets();
+        }
+        self.long_sets = LongSets::default();
+        self.complete(outlined, members).await.map(drop)
+    }
+
+    /// Whether the table is known to lack long lists, because a saved script was loaded only in part.
+    pub(super) fn lacks_lists(&self) -> bool {
+        self.known_table().is_some_and(missing_lists::are_missing)
     }
 
     /// The table as nft's text, with counters.
@@ -286,26 +311,91 @@ impl<N: Nft> Enforcer<N> {
 
     /// Lists the table and returns the changes by other processes. `enforce` undoes them.
     pub(super) async fn audit(&mut self) -> Result<Vec<Difference>, NftError> {
-        let (generation, was_dormant, listed) = self.list().await.inspect_err(|_| self.cache.mark_stale())?;
+        let outlined = self.outline().await?;
+        self.complete(outlined, Members::new()).await
+    }
 
-        self.listed_at = generation;
-        if let Some(generation) = generation {
+    /// Begins an audit. A dormant table filters nothing, so it is activated first.
+    pub(super) async fn outline(&mut self) -> Result<Outlined, NftError> {
+        let listing = async {
+            let was_dormant = self.nft.dormant().await?;
+            if was_dormant {
+                let committed = self.nft.run(&[Operation::AddTable]).await?;
+                self.commits.record(committed);
+            }
+            Ok(Outlined {
+                generation: self.nft.generation()?,
+                was_dormant,
+                outline: self.nft.outline().await?,
+            })
+        };
+
+        listing.await.inspect_err(|_| self.cache.mark_stale())
+    }
+
+    /// Whether the audit would have to read long sets, and could take their members from the saved script instead.
+    pub(super) fn needs_saved_members(&self, Outlined { outline, .. }: &Outlined) -> bool {
+        let is_first = self.cache.last_known().is_none();
+        is_first && !outline.unread.is_empty() && !missing_lists::are_missing(&outline.table)
+    }
+
+    /// Completes the first audit with the members that the last process has saved. They are checked in the background, unless its `seal`
+    /// shows that nothing was committed since.
+    pub(super) async fn complete_from_saved(
+        &mut self,
+        outlined: Outlined,
+        saved: Members,
+        seal: Option<Seal>,
+    ) -> Result<Vec<Difference>, NftError> {
+        let generation = self.generation();
+        if generation.is_none_or(|generation| seal != Some(Seal::new(generation, &saved))) {
+            self.long_sets.doubt(saved.keys(), Doubt::Unchecked);
+        }
+        self.complete(outlined, saved).await
+    }
+
+    /// Ends an audit. The long sets get their members from `saved` or from the cache, and from the kernel only if they have changed.
+    pub(super) async fn complete(
+        &mut self,
+        outlined: Outlined,
+        mut saved: Members,
+    ) -> Result<Vec<Difference>, NftError> {
+        saved.extend(self.cache.last_known().map(LongSets::members).unwrap_or_default());
+        let completed = self.long_sets.complete(&mut self.nft, outlined.outline, saved).await;
+        let listed = completed.inspect_err(|_| self.cache.mark_stale())?;
+
+        self.listed_at = outlined.generation;
+        if let Some(generation) = outlined.generation {
             self.commits.set_known(generation);
         }
-        Ok(self.cache.adopt(listed, was_dormant))
+        Ok(self.cache.adopt(listed, outlined.was_dormant))
+    }
+
+    /// Continues the check of long sets in the background. Returns true if it has found a difference, which the next audit describes.
+    pub(super) fn finds_changed_long_set(&mut self) -> bool {
+        let TableCache::Valid(cached) = &self.cache else { return false };
+        self.long_sets.check(&mut self.nft, cached)
+    }
+
+    /// The seal for the next process. `None` if the table has no long sets, or if their members are in doubt.
+    pub(super) fn seal(&mut self) -> Option<Seal> {
+        let generation = self.generation()?;
+        let is_unchanged = self.check_generation(generation).is_none();
+        let members = LongSets::members(self.known_table()?);
+
+        let is_certain = is_unchanged && !members.keys().any(|name| self.long_sets.is_in_doubt(name));
+        (is_certain && !members.is_empty()).then(|| Seal::new(generation, &members))
     }
 
     /// The generation of the last listing, and the cached table. They belong together as long as the kernel has that generation.
     pub(super) fn into_listing(self, is_intact: bool) -> Option<Listing> {
         let TableCache::Valid(table) = self.cache else { return None };
-        Some(Listing { generation: self.listed_at?, table, is_intact })
+        Some(Listing { generation: self.listed_at?, table, doubts: self.long_sets.into_doubts(), is_intact })
     }
 
     /// Fills the cache with the listing of another enforcer, and returns whether it is intact. `None` if any table has changed since.
-    pub(super) fn adopt_listing(
-        &mut self,
-        Listing { generation, table, is_intact }: Listing,
-    ) -> Option<bool> {
+    pub(super) fn adopt_listing(&mut self, listing: Listing) -> Option<bool> {
+        let Listing { generation, table, doubts, is_intact } = listing;
         if self.generation() != Some(generation) {
             return None;
         }
@@ -313,17 +403,10 @@ impl<N: Nft> Enforcer<N> {
         self.listed_at = Some(generation);
         self.commits.set_known(generation);
         self.cache = TableCache::Valid(table);
-        Some(is_intact)
-    }
-
-    /// Returns the generation, whether the table was dormant, and its listing. A dormant table filters nothing, so it is activated first.
-    async fn list(&mut self) -> Result<(Option<u32>, bool, Actual), NftError> {
-        let is_dormant = self.nft.dormant().await?;
-        if is_dormant {
-            let committed = self.nft.run(&[Operation::AddTable]).await?;
-            self.commits.record(committed);
+        for (name, doubt) in &doubts {
+            self.long_sets.doubt([name], *doubt);
         }
-        Ok((self.nft.generation()?, is_dormant, self.nft.list().await?))
+        Some(is_intact)
     }
 
     /// Returns the changes by other processes that `enforce` found since the last call.
@@ -348,13 +431,20 @@ impl<N: Nft> Enforcer<N> {
         for event in events {
             match event {
                 KernelEvent::Overrun => events_lost = true,
-                KernelEvent::Commit(commit) => {
-                    if self.commits.classify(commit) == CommitKind::Foreign {
+                KernelEvent::Commit(commit) => match self.commits.classify(commit) {
+                    CommitKind::Foreign => {
+                        self.long_sets.doubt(&commit.sets, Doubt::Changed);
                         processes.push(format!("{}: {}", commit.process, commit.changes));
                     }
-                }
+                    CommitKind::ProbablyOwn => self.long_sets.doubt(&commit.sets, Doubt::Unchecked),
+                    CommitKind::Own | CommitKind::OtherTable => {}
+                },
             }
         }
+        if events_lost {
+            self.doubt_all_long_sets();
+        }
+
         let more = processes.len() > PROCESSES_MAX;
         processes.truncate(PROCESSES_MAX);
         match processes.is_empty() {
@@ -375,7 +465,13 @@ impl<N: Nft> Enforcer<N> {
             return changed_by;
         }
         self.commits.set_known(generation);
+        self.doubt_all_long_sets();
         Some(ChangedBy::Unknown)
+    }
+
+    fn doubt_all_long_sets(&mut self) {
+        let long = self.cache.last_known().map(LongSets::members).unwrap_or_default();
+        self.long_sets.doubt(long.keys(), Doubt::Unchecked);
     }
 
     async fn cached_table(&mut self) -> Result<&Actual, NftError> {
@@ -398,8 +494,8 @@ impl<N: Nft> Enforcer<N> {
             self.has_new_learned_sets |= transaction.iter().any(|operation| {
                 matches!(operation, Operation::AddSet { set, .. } if matches!(set.kind, SetKind::Learned(_)))
             });
-            let committed = self.nft.run(&transaction).await?;
-            self.commits.record(committed);
+            let result = self.nft.run(&transaction).await;
+            self.commits.record(result.map_err(|error| self.long_sets.explain(&transaction, error))?);
 
             if let TableCache::Valid(actual) = &mut self.cache {
                 actual.replay(&transaction);

@@ -10,8 +10,8 @@
 //!
 //! The `controller` makes the decisions, and has neither a clock nor I/O. `control_loop` waits, and `performer` acts with these parts:
 //!
-//! * `enforcer` changes the table in the kernel, which it knows from `table_cache`. `quarantine` finds the endpoints whose policy
-//!   the kernel refuses.
+//! * `enforcer` changes the table in the kernel, which it knows from `table_cache` and `long_sets`. `quarantine` finds the endpoints
+//!   whose policy the kernel refuses.
 //! * `dns`, `live_trace` and `local_rules` run what rules by name, traces of real packets and timed local rules need.
 //! * `nat` adjusts the settings of the host to its NAT rules. `kept_forwarding` does so for the last ruleset, whose NAT
 //!   `listed_guard` reads. `past_docker` runs beside the loop, and keeps our rules in iptables.
@@ -28,6 +28,7 @@ mod kept_forwarding;
 mod listed_guard;
 mod live_trace;
 mod local_rules;
+mod long_sets;
 mod nat;
 mod past_docker;
 mod performer;
@@ -118,6 +119,8 @@ pub struct Options {
     pub nft: PathBuf,
     /// The directory for the last enforced ruleset; `None` to save nothing.
     pub state_dir: Option<PathBuf>,
+    /// A directory that lasts until the next boot. Without it, each start reads the long sets back from the kernel.
+    pub run_dir: Option<PathBuf>,
     /// Receives the errors of the saves, also from the task that copies the saved ruleset.
     pub boot_folders: BootFolders,
     /// Cluster connections that policy cannot close. They change when members join, leave or move.
@@ -149,6 +152,7 @@ impl Options {
             table: render.table,
             nft: PathBuf::from("nft"),
             state_dir: None,
+            run_dir: None,
             boot_folders: BootFolders::default(),
             always_open: watch::channel(render.always_open).1,
             local_rules: watch::channel(LocalObjects::new()).1,

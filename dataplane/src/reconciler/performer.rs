@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::io;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use appliance_host::interfaces::Interfaces;
@@ -10,14 +11,19 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
 use crate::foreign_drops;
+use crate::nft::actual::Difference;
 use crate::nft::plan::LoadMode;
+use crate::nft::summary::TableSummary;
 use crate::nft::{Nft, NftError, interim};
 use crate::policy::bindings::Bindings;
-use crate::reconciler::controller::{Action, Event, Finding, Outcome, Request, StartResult, Stored, Table};
+use crate::reconciler::controller::{
+    Action, ChangedBy, Event, Finding, Outcome, Request, StartResult, Stored, Table,
+};
 use crate::reconciler::disarmed::Disarmed;
 use crate::reconciler::dns::Dns;
 use crate::reconciler::enforcer::{Enforcer, Listing};
 use crate::reconciler::live_trace::LiveTrace;
+use crate::reconciler::long_sets::{Members, Seal};
 use crate::reconciler::nat::NatHost;
 use crate::reconciler::staged_counts::StagedCounts;
 use crate::reconciler::{Options, full_limits, kept_bans, local_rules, quarantine, wall_clock};
@@ -41,6 +47,7 @@ pub(super) struct Performer<N> {
     staged: StagedCounts,
     disarmed: Disarmed,
     earlier_listing: Option<Listing>,
+    run_dir: Option<PathBuf>,
 }
 
 impl<N: Nft> Performer<N> {
@@ -61,6 +68,7 @@ impl<N: Nft> Performer<N> {
             staged: StagedCounts::default(),
             disarmed: Disarmed::default(),
             earlier_listing: options.listing,
+            run_dir: options.run_dir,
         }
     }
 
@@ -159,9 +167,12 @@ impl<N: Nft> Performer<N> {
         self.enforcer.finds_new_feature().await.then_some(Event::ModuleArrived)
     }
 
-    /// Finds a change by another process whose announcement was lost.
-    pub(super) fn check_generation(&mut self, generation: Option<u32>) -> Option<Event> {
-        self.enforcer.check_generation(generation?).map(Event::ForeignChange)
+    /// Finds a change by another process whose announcement was lost, or that was made while the node was stopped.
+    pub(super) fn find_unannounced_change(&mut self, generation: Option<u32>) -> Option<Event> {
+        let changed_by = self.enforcer.check_generation(generation?);
+        let changed_by =
+            changed_by.or_else(|| self.enforcer.finds_changed_long_set().then_some(ChangedBy::Unknown));
+        changed_by.map(Event::ForeignChange)
     }
 
     pub(super) fn look_for_earlier_nat(&mut self) {
@@ -182,6 +193,9 @@ impl<N: Nft> Performer<N> {
 
     /// Waits for the last writes to the disk.
     pub(super) async fn finish(&mut self) {
+        if let (Some(run_dir), Some(seal)) = (&self.run_dir, self.enforcer.seal()) {
+            seal.write(run_dir);
+        }
         if let Some(writer) = self.writer.take() {
             writer.finish().await;
         }
@@ -198,12 +212,31 @@ impl<N: Nft> Performer<N> {
 
         // `Some` if the listing of the earlier loop is still valid. The value says whether that loop has found the table intact.
         let adopted = self.earlier_listing.take().and_then(|listing| self.enforcer.adopt_listing(listing));
-        let audited = if adopted.is_some() { Ok(Vec::new()) } else { self.enforcer.audit().await };
+        let audited = if adopted.is_some() { Ok(Vec::new()) } else { self.audit_last_ruleset().await };
+        self.reporter.set_lists_missing(self.enforcer.lacks_lists());
+
         let is_missing = self.enforcer.is_table_missing();
         match audited {
             Ok(found) => StartResult::Listed { found, is_missing, is_intact: adopted == Some(true) },
             Err(error) => StartResult::NotListed(error),
         }
+    }
+
+    /// An audit that takes the members of long sets from the saved script, if that is the policy in the kernel.
+    async fn audit_last_ruleset(&mut self) -> Result<Vec<Difference>, NftError> {
+        let outlined = self.enforcer.outline().await?;
+        let saved = match &mut self.writer {
+            Some(writer) if self.enforcer.needs_saved_members(&outlined) => writer.read().await.ok(),
+            _ => None,
+        };
+
+        let script =
+            saved.filter(|saved| saved.match_kernel).and_then(|saved| saved.scripts.into_iter().next());
+        let Some(script) = script else { return self.enforcer.complete(outlined, Members::new()).await };
+
+        let members = TableSummary::of_script(&script.text).into_long_sets();
+        let seal = self.run_dir.as_deref().and_then(Seal::read);
+        self.enforcer.complete_from_saved(outlined, members, seal).await
     }
 
     async fn read_saved(&mut self) -> StartResult {
@@ -218,6 +251,7 @@ impl<N: Nft> Performer<N> {
         if let Err(error) = self.enforcer.load(script).await {
             return StartResult::NotLoaded(error);
         }
+        self.reporter.set_lists_missing(self.enforcer.lacks_lists());
 
         let changed_by = self.enforcer.drain_foreign_change();
         StartResult::Loaded { table: self.enforcer.known_table().cloned(), changed_by }

@@ -16,6 +16,14 @@ pub(super) enum TableCache {
 }
 
 impl TableCache {
+    /// The table as this process has last known it, even if it is stale.
+    pub(super) fn last_known(&self) -> Option<&Actual> {
+        match self {
+            TableCache::Empty => None,
+            TableCache::Valid(cached) | TableCache::Stale(cached) => Some(cached),
+        }
+    }
+
     pub(super) fn mark_stale(&mut self) {
         if let TableCache::Valid(cached) | TableCache::Stale(cached) = std::mem::take(self) {
             *self = TableCache::Stale(cached);

@@ -1,5 +1,6 @@
 //! Tests of the control loop with a kernel in memory.
 
+mod long_sets;
 mod random;
 mod saved_ruleset;
 mod scripts;
@@ -13,11 +14,12 @@ use std::time::Duration;
 
 use appliance_host::interfaces::{Interface, Interfaces};
 use appliance_resources::{EndpointState, EnforcementState};
+use futures_util::future::BoxFuture;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use super::*;
-use crate::nft::actual::Actual;
+use crate::nft::actual::{Actual, Outline};
 use crate::nft::fake::FakeNft;
 use crate::nft::{Generations, KernelEvent, Nft, NftError, Operation, Ruleset};
 use crate::policy::Calculator;
@@ -38,6 +40,8 @@ struct Shared {
     /// Listings hang while a test holds the first lock, and transactions while it holds the second.
     listings: Arc<tokio::sync::Mutex<()>>,
     changes: Arc<tokio::sync::Mutex<()>>,
+    /// The same for the reading of long sets.
+    long_reads: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Shared {
@@ -67,6 +71,21 @@ impl Nft for Shared {
     async fn list(&mut self) -> Result<Actual, NftError> {
         drop(self.listings.lock().await);
         self.now(async |fake| fake.list().await)
+    }
+
+    async fn outline(&mut self) -> Result<Outline, NftError> {
+        drop(self.listings.lock().await);
+        self.now(async |fake| fake.outline().await)
+    }
+
+    fn read_members(&mut self, part: Actual) -> BoxFuture<'static, Result<Actual, NftError>> {
+        let read = self.with(|fake| fake.read_members(part));
+        let long_reads = Arc::clone(&self.long_reads);
+
+        Box::pin(async move {
+            drop(long_reads.lock().await);
+            read.await
+        })
     }
 
     async fn text(&mut self) -> Result<Option<String>, NftError> {
@@ -181,8 +200,14 @@ impl Running {
         };
         let (always_open, always_open_receiver) = watch::channel(RenderOptions::default().always_open);
         let state_dir = state_dir.map(Path::to_owned);
-        let options =
-            Options { always_open: always_open_receiver, state_dir, listing, ..Options::new("here") };
+        let run_dir = state_dir.clone();
+        let options = Options {
+            always_open: always_open_receiver,
+            state_dir,
+            run_dir,
+            listing,
+            ..Options::new("here")
+        };
         let mut enforcing = ControlLoop::new(options, fake.clone(), None, sender).with_suspended(suspended);
         tokio::spawn(async move { enforcing.run(receiver, links_receiver, shutdown).await });
         Running { fake, inputs, links, report, always_open, _stop: stop }

@@ -16,7 +16,7 @@
 //! Every stage of `appliance_resources::packet::stage` has such chains. `base_chains` has the hooks and the maps from interface to
 //! endpoint chain. `endpoint_chains` calls `failsafe_chains` and `policy_chains`, and `rule_matches` translates the
 //! conditions of one rule, with `alternatives` for its lists, `shared_lookups` for selectors that match large network sets, and
-//! `link_local` for those that match hosts on a link.
+//! `link_local` for those that match hosts on a link. `missing_lists` guards such rules while a boot loads their networks.
 //! `blocks`, `nat`, `ipvs`, `past_docker`, `severed`, `cluster_access` and `protected_host` add the rules that belong to no policy, and
 //! `samples` those that report to the node.
 //! `policy_lists`, `sections`, `index` and `keys` divide long lists, and `cache` keeps what a change does not touch.
@@ -54,6 +54,7 @@ pub(crate) mod index;
 mod ipvs;
 mod keys;
 mod link_local;
+pub(crate) mod missing_lists;
 pub(crate) mod names;
 pub(crate) mod nat;
 mod past_docker;
@@ -151,6 +152,7 @@ pub fn render_again(desired: &Desired, options: &RenderOptions, cache: &mut Cach
 
     failsafe_chains::render(&mut table);
     timers::render(&mut table);
+    missing_lists::render(&mut table);
     blocks::render(&mut table);
     severed::render(&mut table);
     ipvs::add_sets(&mut table);

@@ -168,8 +168,16 @@ pub(crate) fn followed(domains: &Domains, family: Family) -> String {
 
 /// Whether this is a shared set, the `nets` of a rule, or a set of blocked addresses. Such a name does not depend on a selector.
 pub(crate) fn is_network_list(set: &str) -> bool {
-    set.starts_with(BLOCKED)
-        || set.strip_prefix([SHARED, LITERAL]).is_some_and(|rest| rest.starts_with(Family::ALL.map(digit)))
+    may_be_loaded_later(set) || has_letter(set, LITERAL)
+}
+
+/// Whether a boot may load the members of this set after the rules. `missing_lists` keeps the policy closed meanwhile.
+pub(crate) fn may_be_loaded_later(set: &str) -> bool {
+    set.starts_with(BLOCKED) || has_letter(set, SHARED)
+}
+
+fn has_letter(set: &str, letter: char) -> bool {
+    set.strip_prefix(letter).is_some_and(|rest| rest.starts_with(Family::ALL.map(digit)))
 }
 
 fn digit(family: Family) -> char {

@@ -13,7 +13,7 @@ use crate::nft::{Chain, Expr, Family, LogPrefix, Rule, RuleLabel, Set, SetKind};
 use crate::policy::rules::{PolicyRule, Rules, name_hash};
 use crate::rule_renderer::index::{Item, PartNames, divide};
 use crate::rule_renderer::rule_matches::kernel_rules;
-use crate::rule_renderer::{TableBuilder, ipvs, names, protected_host};
+use crate::rule_renderer::{TableBuilder, ipvs, missing_lists, names, protected_host};
 
 /// How long a limit counts as full after the last source for which it had no room. Monitoring needs some minutes to see it.
 const FULL_LIMIT_SECONDS: u32 = 600;
@@ -63,7 +63,9 @@ fn render_rule(table: &mut TableBuilder<'_>, chain: &RuleChain, index: usize) ->
     }
 
     let label = RuleLabel::Policy { direction: chain.direction, index, policy: (*rules.key).clone() };
-    kernel_rules(table, rule, &label, &actions)
+    let mut rendered = missing_lists::guard(table, rule, &label);
+    rendered.extend(kernel_rules(table, rule, &label, &actions));
+    rendered
 }
 
 /// The kernel rules for all rules of a policy or profile, in one sequence.

@@ -1,5 +1,5 @@
-//! Saves a ruleset to `ruleset.nft`. If the script is large and only blocked addresses have changed, the change is appended as nft
-//! commands. Otherwise the whole file is replaced.
+//! Saves a ruleset to `ruleset.nft`. A change is appended as nft commands if the script has long lists, or if it is large and only blocked
+//! addresses have changed. Otherwise the whole file is replaced.
 //!
 //! A public server bans an address every few seconds. With a long block list, rewriting the script for each ban would write megabytes.
 
@@ -9,8 +9,10 @@ use std::path::Path;
 
 use tracing::warn;
 
-use crate::nft::{Ruleset, script};
-use crate::saved_ruleset::block_changes::BlockChanges;
+use crate::nft::Ruleset;
+use crate::nft::steps::Steps;
+use crate::rule_renderer::{missing_lists, names};
+use crate::saved_ruleset::changes::Changes;
 use crate::saved_ruleset::checksum::RunningChecksum;
 use crate::saved_ruleset::script_files::{self, RULESET_FILE};
 
@@ -20,14 +22,18 @@ const APPEND_FROM_BYTES: usize = 32 * 1024;
 /// Upper limit for the changes in one script, because each makes the boot slower.
 const CHANGES_MAX: usize = 1_000;
 
-/// Upper limit for the sum of [`BlockChanges::sorted_members`], the cost of the changes at boot. It allows 100 changes of 100,000 networks.
+/// Upper limit for the size of all changes, because a boot loads them at once. nft needs about 30 MB for so many members.
+const APPENDED_BYTES_MAX: usize = 512 * 1024;
+
+/// Upper limit for the sum of [`Changes::sorted_members`], the cost of the changes at boot. It allows 100 changes of 100,000 networks.
 const SORTED_MEMBERS_MAX: usize = 10_000_000;
 
 /// `ruleset.nft`, as this process has written it.
-pub(super) struct LastScript {
+pub struct LastScript {
     ruleset: Ruleset,
+    steps: Steps,
     checksum: RunningChecksum,
-    /// The size of the script before anything was appended. The appended changes may add as much again.
+    /// The size of the script before anything was appended. The appended changes may add at most as much again.
     first_bytes: usize,
     appended_bytes: usize,
     changes: usize,
@@ -36,11 +42,7 @@ pub(super) struct LastScript {
 
 impl LastScript {
     /// Saves `ruleset`. `last` is the result of the previous call, if that has succeeded.
-    pub(super) fn save(
-        directory: &Path,
-        last: Option<LastScript>,
-        ruleset: Ruleset,
-    ) -> io::Result<LastScript> {
+    pub fn save(directory: &Path, last: Option<LastScript>, ruleset: Ruleset) -> io::Result<LastScript> {
         if let Some(mut last) = last {
             if last.ruleset == ruleset {
                 return Ok(last);
@@ -53,10 +55,13 @@ impl LastScript {
             }
         }
 
-        let text = script::boot(&ruleset);
+        let lists = ruleset.sets.iter().filter(|(name, _)| names::may_be_loaded_later(name));
+        let steps = Steps::new(lists.map(|(name, set)| (name.as_str(), set)).collect());
+        let text = steps.script(&ruleset, missing_lists::SWITCH);
         let checksum = script_files::write(directory, &text)?;
         Ok(LastScript {
             ruleset,
+            steps,
             checksum,
             first_bytes: text.len(),
             appended_bytes: 0,
@@ -66,17 +71,17 @@ impl LastScript {
     }
 
     /// The commands that turn the saved ruleset into `ruleset`. `None` if the script must be replaced instead.
-    fn changes_that_fit(&self, ruleset: &Ruleset) -> Option<BlockChanges> {
+    fn changes_that_fit(&self, ruleset: &Ruleset) -> Option<Changes> {
         if self.first_bytes < APPEND_FROM_BYTES || self.changes >= CHANGES_MAX {
             return None;
         }
-        BlockChanges::between(&self.ruleset, ruleset).filter(|changes| {
-            self.appended_bytes + changes.commands.len() <= self.first_bytes
+        Changes::between(&self.ruleset, ruleset, &self.steps).filter(|changes| {
+            self.appended_bytes + changes.commands.len() <= self.first_bytes.min(APPENDED_BYTES_MAX)
                 && self.sorted_members + changes.sorted_members <= SORTED_MEMBERS_MAX
         })
     }
 
-    fn append(&mut self, directory: &Path, changes: &BlockChanges) -> io::Result<()> {
+    fn append(&mut self, directory: &Path, changes: &Changes) -> io::Result<()> {
         script_files::sync_revision(directory)?;
         let mut file = File::options().read(true).append(true).open(directory.join(RULESET_FILE))?;
         if !self.checksum.is_of(&mut file)? {

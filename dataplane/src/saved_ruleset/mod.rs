@@ -7,7 +7,8 @@
 //! | `revision` | the revision of the policy in the kernel, and whether `ruleset.nft` is that policy (`revision_file`) |
 //!
 //! `restore` loads a script at start if the kernel has no policy. `writer` writes the files while policy is enforced.
-//! A large script is not replaced for a change of blocks: `last_script` appends the commands of `block_changes`, and a new checksum.
+//! A large script is not replaced for each change: `last_script` appends the commands of `changes`, and a new checksum.
+//! Its long lists are loaded after its rules (`nft::steps`).
 //! `boot_folders` has the errors of the saves for the report, and those that `probe` predicts.
 //!
 //! **Order of writes.** The revision is written before the kernel is changed. So a start without a leader can refuse a
@@ -19,8 +20,8 @@
 //!
 //! The timed bans of a replica do not raise the revision, because its store can lose them in a power cut.
 
-mod block_changes;
 mod boot_folders;
+mod changes;
 mod checksum;
 mod from_kernel;
 mod last_script;
@@ -35,6 +36,7 @@ mod writer;
 
 pub use boot_folders::BootFolders;
 pub use from_kernel::save_from_kernel;
+pub use last_script::LastScript;
 pub(crate) use notes::{DnsNotes, Notes};
 pub use restore::{RestoreError, Restored, closes_anything, restore};
 pub use revision_file::{REVISION_FILE, last_revision};

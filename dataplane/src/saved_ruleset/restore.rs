@@ -5,7 +5,7 @@ use std::path::Path;
 use tracing::error;
 
 use crate::filtered_endpoints;
-use crate::nft::{Kernel, Nft, NftError};
+use crate::nft::{Kernel, Nft, NftError, steps};
 use crate::saved_ruleset::script_files::{self, ScriptFileError};
 
 /// What `restore` found.
@@ -55,7 +55,7 @@ pub async fn restore(nft: &Path, directory: &Path, table: &str) -> Result<Restor
     for script in scripts {
         script.log_problem();
         for text in script.attempts() {
-            match kernel.load(text).await {
+            match steps::load(&mut kernel, &text).await {
                 Ok(_) => return Ok(found),
                 // The script needs a missing module or is damaged. After any other error, the next one would fail too.
                 Err(refused @ (NftError::Refused(_) | NftError::Stale(_))) => {

@@ -48,7 +48,7 @@ pub(crate) struct SavedScript {
     pub(crate) text: String,
     /// Whether the checksum is correct.
     pub(super) valid: bool,
-    /// Whether the file continues with damaged changes of blocks, which the text lacks.
+    /// Whether the file continues with damaged changes, which the text lacks.
     is_cut: bool,
 }
 
@@ -71,7 +71,7 @@ impl SavedScript {
         } else if !self.is_newest() {
             error!("the last ruleset is damaged; loading the one before it, {path}");
         } else if self.is_cut {
-            error!("the end of {path} is damaged; loading it without the last changes of blocks");
+            error!("the end of {path} is damaged; loading it without the last changes");
         }
     }
 }

@@ -16,6 +16,7 @@ mod link_local;
 mod list_server;
 mod list_urls;
 mod lists;
+mod long_lists;
 mod needed_traffic;
 mod profiles;
 mod protect;

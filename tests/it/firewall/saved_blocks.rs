@@ -61,6 +61,6 @@ fn bans_are_appended_and_hold_after_a_reboot() {
     assert_eq!(blocks(&booted), blocks(&testbed.h1.namespace));
     assert_eq!(testbed.h1.namespace.shell("nft flush ruleset"), "");
     testbed.node.run();
-    eventually_true("the message", || testbed.node.log().contains("without the last changes of blocks"));
+    eventually_true("the message", || testbed.node.log().contains("without the last changes"));
     assert!(!testbed.reaches(22) && testbed.h2_reaches(22));
 }

@@ -248,6 +248,7 @@ impl Enforcer {
         let options = Options {
             nft: settings.nft.to_owned(),
             state_dir: Some(data_dir.join(layout::DATAPLANE)),
+            run_dir: Some(settings.run_dir.to_owned()),
             ..Options::new("")
         };
         let release = CancellationToken::new();
@@ -406,6 +407,7 @@ fn start_tasks(
     let options = Options {
         nft: context.settings.nft.to_owned(),
         state_dir: Some(context.data_dir.join(layout::DATAPLANE)),
+        run_dir: Some(context.settings.run_dir.to_owned()),
         boot_folders: context.boot_folders.clone(),
         always_open: context.always_open.clone(),
         local_rules: registry.local_rules().subscribe(),

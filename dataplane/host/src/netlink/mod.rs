@@ -3,6 +3,7 @@
 pub mod wire;
 
 use std::io;
+use std::ops::ControlFlow;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ pub const RECEIVE_BYTES: usize = 128 * 1_024;
 /// A socket for requests.
 pub struct Socket {
     fd: OwnedFd,
+    protocol: Option<Protocol>,
     sequence: u32,
     buffer: Vec<u8>,
 }
@@ -40,7 +42,7 @@ impl Socket {
     pub fn open(protocol: Option<Protocol>) -> io::Result<Socket> {
         let fd = socket(protocol, 0)?;
         sockopt::set_socket_timeout(&fd, sockopt::Timeout::Recv, Some(ANSWER_TIMEOUT))?;
-        Ok(Socket { fd, sequence: 1, buffer: vec![0; RECEIVE_BYTES] })
+        Ok(Socket { fd, protocol, sequence: 1, buffer: vec![0; RECEIVE_BYTES] })
     }
 
     /// Sends a request whose payload `body` writes, and calls `each` for every response. Returns false if the data changed during a listing
@@ -52,13 +54,31 @@ impl Socket {
         body: impl FnOnce(&mut Writer),
         mut each: impl FnMut(Message<'_>),
     ) -> io::Result<bool> {
+        self.ask_until(kind, flags, body, |answer| {
+            each(answer);
+            ControlFlow::Continue(())
+        })
+    }
+
+    /// The same, but `each` can end a listing early. The kernel ends a listing only when its socket is closed, so a new socket then
+    /// replaces this one. It belongs to the network namespace of the calling thread.
+    pub fn ask_until(
+        &mut self,
+        kind: u16,
+        flags: u16,
+        body: impl FnOnce(&mut Writer),
+        mut each: impl FnMut(Message<'_>) -> ControlFlow<()>,
+    ) -> io::Result<bool> {
         let sequence = self.request(kind, flags, body)?;
-        let (mut failed, mut consistent) = (None, true);
         let is_listing = flags & NLM_F_DUMP != 0;
+
+        let mut failed = None;
+        let mut consistent = true;
+        let mut is_ended_early = false;
 
         // Handles one message, and returns whether it is the last response to this request.
         let mut handle = |answer: Message<'_>| {
-            if answer.sequence != sequence {
+            if answer.sequence != sequence || is_ended_early {
                 return false;
             }
             consistent &= answer.flags & NLM_F_DUMP_INTR == 0;
@@ -66,32 +86,28 @@ impl Socket {
             match answer.kind {
                 // A listing that fails after its first part has the error in its last message.
                 NLMSG_ERROR | NLMSG_DONE => failed = answer.errno().filter(|errno| *errno > 0),
-                _ => each(answer),
+                _ => is_ended_early = each(answer).is_break(),
             }
-            is_last
+            is_last || is_ended_early
         };
         while !self.receive(&mut handle)? {}
 
+        if is_ended_early {
+            *self = Socket::open(self.protocol)?;
+        }
         failed.map_or(Ok(consistent), |errno| Err(io::Error::from_raw_os_error(errno)))
     }
 
-    /// Requests a listing, and returns its payloads as soon as there are at least `count`. This consumes the socket, because only closing
-    /// it ends a listing early.
+    /// Requests a listing, and returns its first `count` payloads.
     pub fn list_first(mut self, kind: u16, header: &[u8], count: usize) -> io::Result<Vec<Vec<u8>>> {
-        self.request(kind, NLM_F_DUMP, |request| request.raw(header))?;
-        let (mut payloads, mut failed, mut is_done) = (Vec::new(), None, false);
-        while !is_done && payloads.len() < count {
-            is_done = self.receive(|answer| {
-                let is_last = matches!(answer.kind, NLMSG_ERROR | NLMSG_DONE);
-                if is_last {
-                    failed = answer.errno().filter(|errno| *errno > 0);
-                } else {
-                    payloads.push(answer.payload.to_vec());
-                }
-                is_last
-            })?;
-        }
-        failed.map_or(Ok(payloads), |errno| Err(io::Error::from_raw_os_error(errno)))
+        let mut payloads = Vec::new();
+        let each = |answer: Message<'_>| {
+            payloads.push(answer.payload.to_vec());
+            if payloads.len() < count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        };
+
+        self.ask_until(kind, NLM_F_DUMP, |request| request.raw(header), each)?;
+        Ok(payloads)
     }
 
     /// Sends a request, and returns its sequence number.

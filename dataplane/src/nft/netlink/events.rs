@@ -4,6 +4,7 @@
 //! This file combines them into one `Commit`, and describes the changes of our table in words for the report. If the socket's buffer
 //! overflows, an `Overrun` stands for the lost events.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::os::fd::OwnedFd;
 
@@ -29,6 +30,8 @@ const SET_NAME: u16 = 2;
 const CHAIN_NAME: u16 = 3;
 const GENERATION_PID: u16 = 2;
 const GENERATION_PROCESS: u16 = 3;
+const NEW_ELEMENTS: u8 = 12;
+const DELETED_ELEMENTS: u8 = 14;
 const NEW_GENERATION: u8 = 15;
 
 /// An event of nf_tables.
@@ -47,6 +50,8 @@ pub struct Commit {
     pub generation: u32,
     /// The changes of our table in words; empty if there are none.
     pub changes: String,
+    /// The sets of our table whose members have changed.
+    pub sets: BTreeSet<String>,
     /// The process, for example `nft (pid 4711)`.
     pub process: String,
 }
@@ -66,6 +71,7 @@ struct Reader {
     changes: Vec<String>,
     /// The number of further changes that did not fit into `changes`.
     unnamed: usize,
+    sets: BTreeSet<String>,
 }
 
 impl Events {
@@ -146,6 +152,10 @@ impl Reader {
     }
 
     fn change(&mut self, message: &Message<'_>) {
+        if matches!(message.kind as u8, NEW_ELEMENTS | DELETED_ELEMENTS) {
+            self.sets.extend(message.attribute(SET_NAME).map(text));
+        }
+
         let change = describe(message);
         if self.changes.contains(&change) {
             return;
@@ -161,7 +171,14 @@ impl Reader {
         if std::mem::take(&mut self.unnamed) > 0 {
             changes.push_str(" and more");
         }
-        Some(KernelEvent::Commit(Commit { generation, changes, process: format!("{name} (pid {pid})") }))
+
+        let sets = std::mem::take(&mut self.sets);
+        Some(KernelEvent::Commit(Commit {
+            generation,
+            changes,
+            sets,
+            process: format!("{name} (pid {pid})"),
+        }))
     }
 }
 
@@ -187,8 +204,8 @@ fn describe(message: &Message<'_>) -> String {
         8 => format!("deleted rule from chain {}", named(NAME)),
         9 => format!("added set {}", named(SET_NAME)),
         11 => format!("deleted set {}", named(SET_NAME)),
-        12 => format!("added elements to set {}", named(SET_NAME)),
-        14 => format!("deleted elements from set {}", named(SET_NAME)),
+        NEW_ELEMENTS => format!("added elements to set {}", named(SET_NAME)),
+        DELETED_ELEMENTS => format!("deleted elements from set {}", named(SET_NAME)),
         18 | 22 => format!("added object {}", named(NAME)),
         20 | 24 => format!("deleted object {}", named(NAME)),
         other => format!("message {other}"),
@@ -234,10 +251,32 @@ mod tests {
             KernelEvent::Commit(Commit {
                 generation,
                 changes: changes.into(),
+                sets: BTreeSet::new(),
                 process: "nft (pid 4711)".into(),
             })
         };
         assert_eq!(reader.ready, [commit(7, "added rule to chain input"), commit(8, "")]);
+    }
+
+    #[test]
+    fn commit_has_all_sets_whose_members_have_changed() {
+        let members = |kind: u8, table: &str, set: &str| {
+            message(kind.into(), |writer| {
+                writer.text(TABLE, table);
+                writer.text(SET_NAME, set);
+            })
+        };
+        let added = ["a", "b", "c", "d"].map(|set| members(NEW_ELEMENTS, "t", set)).concat();
+        let others = [members(DELETED_ELEMENTS, "t", "e"), members(NEW_ELEMENTS, "other", "f")].concat();
+
+        let mut reader = Reader::default();
+        reader.datagram("t", &[added, others, generation(1), rule("t"), generation(2)].concat());
+
+        let sets = reader.ready.iter().map(|event| match event {
+            KernelEvent::Commit(commit) => String::from_iter(commit.sets.iter().cloned()),
+            KernelEvent::Overrun => "overrun".to_owned(),
+        });
+        assert_eq!(Vec::from_iter(sets), ["abcde", ""]);
     }
 
     #[test]

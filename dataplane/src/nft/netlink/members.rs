@@ -1,8 +1,12 @@
 //! Reads the members of sets and maps. To list them, nft needs more than 1 KB of memory for each.
+//!
+//! The kernel walks a set from its beginning for each part of a listing, so the time grows with the square of the members. For that
+//! reason, most callers give a limit.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::ops::ControlFlow;
 
 use appliance_host::netlink::wire::{
     Message, NLM_F_DUMP, Writer, attribute, attributes, be32, be64, ip_address, text,
@@ -10,7 +14,7 @@ use appliance_host::netlink::wire::{
 use appliance_host::nf_tables::{GET_ELEMENTS, GET_SETS, INET, SUBSYSTEM, VERDICT_CODE, consistent_listing};
 use ipnet::IpNet;
 
-use crate::nft::actual::{Actual, ActualSet};
+use crate::nft::actual::{Actual, ActualSet, Outline};
 use crate::nft::family::nfproto_number;
 use crate::nft::netlink::elements::{
     DATA_VALUE, ELEMENT_FLAGS, ELEMENT_KEY, ELEMENT_TIMEOUT, INTERVAL_END, LIST_ELEMENTS, LIST_SET,
@@ -47,6 +51,25 @@ pub(crate) struct Translation {
     pub(crate) original: SocketAddr,
 }
 
+/// The result of reading one set or map.
+enum Listed<T> {
+    All(T),
+    /// It has an element that this program never adds, such as a range.
+    Unreadable,
+    /// It has more members than the limit.
+    TooLong,
+}
+
+impl<T> Listed<T> {
+    fn and_then<U>(self, convert: impl FnOnce(T) -> Option<U>) -> Listed<U> {
+        match self {
+            Listed::All(all) => convert(all).map_or(Listed::Unreadable, Listed::All),
+            Listed::Unreadable => Listed::Unreadable,
+            Listed::TooLong => Listed::TooLong,
+        }
+    }
+}
+
 impl Netlink {
     /// Whether the sets of `table` may have more than `limit` members together. Packets can fill a dynamic set at any time.
     pub(crate) fn may_have_more_members(&self, table: &str, limit: usize) -> io::Result<bool> {
@@ -64,7 +87,7 @@ impl Netlink {
 
         let mut members = 0;
         for (set, _) in sets {
-            self.each_element(table, &set, |element| members += usize::from(flags(element) != INTERVAL_END))?;
+            members += self.elements_up_to(table, &set, limit - members, |_| {})?.1;
             if members > limit {
                 return Ok(true);
             }
@@ -72,22 +95,32 @@ impl Netlink {
         Ok(false)
     }
 
-    /// Adds the members of sets and maps to a terse listing. Those of dynamic sets are not read.
-    pub(crate) fn with_members(&self, table: &str, mut listed: Actual) -> io::Result<Actual> {
+    /// Adds the members of sets and maps to a terse listing, except for dynamic sets and for those with more than `limit` members.
+    pub(crate) fn with_members(&self, table: &str, mut listed: Actual, limit: usize) -> io::Result<Outline> {
+        let mut unread = Vec::new();
         for (name, set) in &mut listed.sets {
             let ActualSet::Known(empty) = set.clone() else { continue };
             if empty.kind.is_dynamic() {
                 continue;
             }
-            *set = match self.members(table, name, &empty)? {
-                Some(elements) => ActualSet::Known(Set { elements, ..empty }),
-                None => ActualSet::Unreadable(empty),
+
+            let members = self.members(table, name, &empty, limit)?;
+            if matches!(members, Listed::TooLong) {
+                unread.push(name.clone());
+            }
+            *set = match members {
+                Listed::All(elements) => ActualSet::Known(Set { elements, ..empty }),
+                Listed::Unreadable | Listed::TooLong => ActualSet::Unreadable(empty),
             };
         }
+
         for (name, map) in listed.maps.iter_mut().filter(|(_, map)| map.is_some()) {
-            *map = self.parsed(table, name, map_entry)?.map(VerdictMap::from_iter);
+            *map = match self.parsed(table, name, usize::MAX, map_entry)? {
+                Listed::All(entries) => Some(VerdictMap::from_iter(entries)),
+                Listed::Unreadable | Listed::TooLong => None,
+            };
         }
-        Ok(listed)
+        Ok(Outline { table: listed, unread })
     }
 
     /// The members of a set of kind [`SetKind::Learned`]. One that is added during the listing may be missing.
@@ -104,11 +137,11 @@ impl Netlink {
         Ok(found)
     }
 
-    /// The members of a set. `None` if it has one that this program never adds, such as a range.
-    fn members(&self, table: &str, name: &str, set: &Set) -> io::Result<Option<Elements>> {
+    fn members(&self, table: &str, name: &str, set: &Set, limit: usize) -> io::Result<Listed<Elements>> {
         if set.kind.is_interval() {
-            return Ok(self.parsed(table, name, edge)?.and_then(prefixes));
+            return Ok(self.parsed(table, name, limit, edge)?.and_then(prefixes));
         }
+
         let parse = |element: &[u8]| {
             let timeout = attribute(element, ELEMENT_TIMEOUT).and_then(be64).unwrap_or_default();
             if set.timed && timeout == 0 {
@@ -116,37 +149,58 @@ impl Netlink {
             }
             member(set.kind, key(element)?)
         };
-        Ok(self.parsed(table, name, parse)?.map(Elements::from_iter))
+        Ok(self.parsed(table, name, limit, parse)?.and_then(|members| Some(Elements::from_iter(members))))
     }
 
-    /// The parsed elements of a set or map. `None` if `parse` fails for one of them.
+    /// The parsed elements of a set or map. It is unreadable if `parse` fails for one of them.
     fn parsed<T: PartialEq>(
         &self,
         table: &str,
         set: &str,
+        limit: usize,
         parse: impl Fn(&[u8]) -> Option<T>,
-    ) -> io::Result<Option<Vec<T>>> {
-        let all =
-            consistent_listing(|all| self.each_element(table, set, |element| all.push(parse(element))))?;
-        Ok(all.into_iter().collect())
+    ) -> io::Result<Listed<Vec<T>>> {
+        let mut is_too_long = false;
+        let all = consistent_listing(|all| {
+            let (is_consistent, members) =
+                self.elements_up_to(table, set, limit, |element| all.push(parse(element)))?;
+            is_too_long = members > limit;
+            Ok(is_consistent || is_too_long)
+        })?;
+
+        let listed = if is_too_long { Listed::TooLong } else { Listed::All(all) };
+        Ok(listed.and_then(|all| all.into_iter().collect()))
     }
 
-    /// Calls `each` with the attributes of each element. Returns false if a change made the listing inconsistent.
-    pub(super) fn each_element(
+    /// Calls `each` with the attributes of each element.
+    pub(super) fn each_element(&self, table: &str, set: &str, each: impl FnMut(&[u8])) -> io::Result<()> {
+        self.elements_up_to(table, set, usize::MAX, each).map(drop)
+    }
+
+    /// The same, but it ends soon after `limit` members. Returns whether the listing is consistent, and the number of its members.
+    fn elements_up_to(
         &self,
         table: &str,
         set: &str,
+        limit: usize,
         mut each: impl FnMut(&[u8]),
-    ) -> io::Result<bool> {
+    ) -> io::Result<(bool, usize)> {
         let request = |request: &mut Writer| {
             request.nfgen(INET, 0);
             request.text(LIST_TABLE, table);
             request.text(LIST_SET, set);
         };
-        self.tables.socket().ask(GET_ELEMENTS, NLM_F_DUMP, request, |answer| {
+
+        let mut members = 0;
+        let is_consistent = self.tables.socket().ask_until(GET_ELEMENTS, NLM_F_DUMP, request, |answer| {
             let list = answer.attribute(LIST_ELEMENTS).filter(|_| answer.kind == NEW_ELEMENTS);
-            list.into_iter().flat_map(attributes).for_each(|(_, element)| each(element));
-        })
+            for (_, element) in list.into_iter().flat_map(attributes) {
+                members += usize::from(flags(element) != INTERVAL_END);
+                each(element);
+            }
+            if members > limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        })?;
+        Ok((is_consistent, members))
     }
 }
 

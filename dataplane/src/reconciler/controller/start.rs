@@ -16,7 +16,7 @@ use std::io;
 
 use tracing::warn;
 
-use crate::nft::actual::Actual;
+use crate::nft::actual::{Actual, Difference};
 use crate::nft::summary::TableSummary;
 use crate::nft::{NftError, script};
 use crate::reconciler::controller::calculation::Calculation;
@@ -24,7 +24,7 @@ use crate::reconciler::controller::clock::Now;
 use crate::reconciler::controller::drift::{ChangedBy, Drift};
 use crate::reconciler::controller::messages::{Action, Finding, StartResult};
 use crate::reconciler::controller::{RETRY_FIRST, RETRY_MAX};
-use crate::rule_renderer::{samples, trial_rules};
+use crate::rule_renderer::{missing_lists, samples, trial_rules};
 use crate::saved_ruleset::{SavedScript, SavedScripts};
 use crate::{foreign_drops, live_trace};
 
@@ -174,9 +174,14 @@ impl Step<'_> {
         }
     }
 
-    /// Whether another process is known to have changed the table while the node was stopped.
+    /// Whether the boot has not loaded all of the table, or another process is known to have changed it while the node was stopped.
     fn finds_earlier_drift(&mut self, saved: &SavedScripts, table: Option<&Actual>) -> bool {
         let (Some(newest), Some(table)) = (saved.scripts.first(), table) else { return false };
+        if missing_lists::are_missing(table) {
+            self.drift.add(vec![Difference("its long lists were not loaded".to_owned())]);
+            return true;
+        }
+
         let expected = summary_of_script(&newest.text);
         let listed = summary_of_table(table);
 

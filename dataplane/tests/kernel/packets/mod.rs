@@ -21,4 +21,5 @@ mod random_packets;
 mod random_policy;
 mod recorded_verdicts;
 mod reduction;
+mod saved_lists;
 mod traces;

@@ -12,6 +12,7 @@ mod fleet;
 mod idle;
 mod kubernetes;
 mod large_sets;
+mod long_lists;
 mod many_rules;
 mod names;
 mod nat;
@@ -46,6 +47,7 @@ pub(crate) const USUAL: &[Program] = &[
     ("access", access::run),
     ("bans", bans::run),
     ("blocks", blocks::run),
+    ("long-lists", long_lists::run),
     ("names", names::run),
     ("traffic", traffic::run),
     ("other-tables", other_tables::run),

@@ -1,33 +1,41 @@
-//! Writes a change of blocks as nft commands, which `last_script` appends to the saved script.
+//! Writes a change of the ruleset as nft commands, which `last_script` appends to the saved script.
 //!
-//! nft runs the whole file as one transaction, so a boot has the same result as with a script of the new ruleset.
+//! nft runs the script and its changes as one transaction, so a boot has the same result as with a script of the new ruleset.
 //! `TableSummary::of_script` reads these commands too.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use crate::nft::{Chain, Element, Expr, Ruleset, Set, script};
-use crate::rule_renderer::{blocks, names};
+use appliance_resources::Kind;
 
-pub(super) struct BlockChanges {
+use crate::nft::rule_label::words::short_kind;
+use crate::nft::steps::Steps;
+use crate::nft::{Chain, Element, Expr, Ruleset, Set, script};
+use crate::rule_renderer::{blocks, missing_lists, names};
+
+pub(super) struct Changes {
     pub(super) commands: String,
     /// The total size of the interval sets that the commands change. It measures their cost at boot, because nft sorts such a set again
     /// for each command.
     pub(super) sorted_members: usize,
 }
 
-impl BlockChanges {
-    /// `None` if the rulesets differ in more than their blocks.
-    pub(super) fn between(old: &Ruleset, new: &Ruleset) -> Option<BlockChanges> {
-        if without_blocks(old) != without_blocks(new) {
+impl Changes {
+    /// `None` if the script should be replaced. For a change of rules, that is avoided only if the script has long lists.
+    pub(super) fn between(old: &Ruleset, new: &Ruleset, steps: &Steps) -> Option<Changes> {
+        let can_append = match steps.has_later_sets() {
+            true => keeps_structure(old, new),
+            false => without_blocks(old) == without_blocks(new),
+        };
+        let deleted = deleted_sets(old, new);
+        if !can_append || deleted.iter().any(|name| steps.is_later(name)) {
             return None;
         }
 
         let table = &new.table;
-        let mut changes = BlockChanges { commands: String::new(), sorted_members: 0 };
+        let mut changes = Changes { commands: String::new(), sorted_members: 0 };
         // The sets and chains that are written with their whole content.
         let mut written = Ruleset::new(table);
-        let deleted = deleted_sets(old, new);
 
         // A chain that uses a deleted set must be flushed first, and written again afterwards.
         let is_kept = |name: &str, chain: &Chain| {
@@ -55,7 +63,7 @@ impl BlockChanges {
         for (name, set) in &new.sets {
             match old.sets.get(name) {
                 Some(earlier) if !deleted.contains(name.as_str()) => {
-                    changes.change_set(table, name, earlier, set)
+                    changes.change_set(table, name, [earlier, set], steps)
                 }
                 _ => {
                     written.sets.insert(name.clone(), set.clone());
@@ -63,30 +71,44 @@ impl BlockChanges {
             }
         }
         if !written.sets.is_empty() || !written.chains.is_empty() {
-            changes.commands.push_str(&script::ruleset(&written));
+            changes.commands.push_str(&script::boot_addition(&written));
         }
         Some(changes)
     }
 
-    fn change_set(&mut self, table: &str, name: &str, old: &Set, new: &Set) {
+    fn change_set(&mut self, table: &str, name: &str, [old, new]: [&Set; 2], steps: &Steps) {
         let delta = new.elements.delta_from(&old.elements);
         if new.kind.is_interval() && !delta.is_empty() {
             self.sorted_members += new.elements.len();
         }
-        self.push_members("delete element", table, name, &delta.removed);
-        self.push_members("add element", table, name, &delta.added);
-    }
 
-    fn push_members(&mut self, verb: &str, table: &str, set: &str, members: &[Element]) {
-        if !members.is_empty() {
-            let members: Vec<String> = members.iter().map(Element::to_string).collect();
-            self.push(verb, table, &format!("{set} {{ {} }}", members.join(", ")));
+        // An interval set only gains members here, so the first step can add them.
+        let is_later = steps.is_later(name) && !new.kind.is_interval();
+        let mark = if is_later { steps.mark_of_changes() } else { String::new() };
+
+        for (verb, members) in [("delete element", delta.removed), ("add element", delta.added)] {
+            if !members.is_empty() {
+                let members: Vec<String> = members.iter().map(Element::to_string).collect();
+                self.push(verb, table, &format!("{name} {{ {} }}{mark}", members.join(", ")));
+            }
         }
     }
 
     fn push(&mut self, verb: &str, table: &str, object: &str) {
         let _ = writeln!(self.commands, "{verb} inet {table} {object}");
     }
+}
+
+/// Whether the maps and the hooks stay, for which there are no commands here. The endpoints must stay too, because `filtered_endpoints`
+/// finds them in the text of a script.
+fn keeps_structure(old: &Ruleset, new: &Ruleset) -> bool {
+    let endpoints = [Kind::HostEndpoint, Kind::WorkloadEndpoint].map(short_kind);
+    let is_kept = |(name, chain): (&String, &Chain)| match new.chains.get(name) {
+        Some(kept) => kept.hook == chain.hook,
+        None => !name.split_once('/').is_some_and(|(kind, _)| endpoints.contains(&kind)),
+    };
+
+    old.maps == new.maps && old.chains.iter().all(is_kept)
 }
 
 /// The sets that are gone, and the interval sets that lose members, which are created again (docs/design/nftables.md 11).
@@ -106,7 +128,7 @@ fn deleted_sets<'a>(old: &'a Ruleset, new: &Ruleset) -> BTreeSet<&'a str> {
 /// Clones share rules and members, so this is cheap.
 fn without_blocks(ruleset: &Ruleset) -> Ruleset {
     let mut rest = ruleset.clone();
-    rest.sets.retain(|name, _| !name.starts_with(names::BLOCKED));
+    rest.sets.retain(|name, _| !name.starts_with(names::BLOCKED) && name != missing_lists::SWITCH);
     rest.chains.retain(|name, _| !name.starts_with(blocks::CHAIN));
     rest
 }
