@@ -51,7 +51,7 @@ fn boot_without_memory_for_a_list_closes_more_and_not_less() {
     let mut testbed = Testbed::with(&["--nft", &nft.display().to_string()]);
     protect(&testbed);
     let _ = testbed.node.ctl_with(&["list", "far", "-f", "-"], &list_with(testbed.x.ipv4)).success();
-    change(&testbed.node, "deny 8056/tcp --from far --now");
+    change(&testbed.node, "deny 8056/tcp --from far");
     change(&testbed.node, "allow 8057/tcp --from far");
     testbed.node.stop();
 
@@ -87,7 +87,7 @@ fn rule_is_appended_beside_a_long_list_and_holds_after_a_reboot() {
 
     let before = saved_script(&testbed);
     change(&testbed.node, "allow 8057/tcp");
-    change(&testbed.node, "allow --remove 8055/tcp --now");
+    change(&testbed.node, "allow --remove 8055/tcp");
     let after = saved_script(&testbed);
     assert!(
         after.starts_with(&before) && after.len() < before.len() + 10_000,
@@ -136,7 +136,7 @@ fn member_that_is_deleted_from_a_long_list_returns() {
         }
 
         eventually("the repair", || nft(&testbed, "get"), |listing| listing.contains("elements = "));
-        let drift = || testbed.node.report()["drift"].to_string();
+        let drift = || testbed.node.report()["status"]["drift"].to_string();
         let drift = eventually("its report", drift, |drift| drift.contains("was changed"));
         assert_has(&drift, &["set blocked4_nets_always was changed"]);
     }

@@ -4,7 +4,8 @@ use std::net::Ipv4Addr;
 
 use super::*;
 use crate::nft::actual::{ActualSet, LONG_SET_MEMBERS};
-use crate::nft::{Delta, Element, Family, SetKind};
+use crate::nft::{Delta, Element, Elements, Family, Set, SetKind};
+use crate::rule_renderer::{missing_lists, trial_rules};
 
 const SET: &str = "blocked4_addresses_always";
 
@@ -170,4 +171,32 @@ async fn change_that_fails_for_an_unchecked_set_reads_that_set() {
 
     assert_eq!(report.state, EnforcementState::Enforcing);
     assert!(matches!(list(&fake), ActualSet::Known(set) if set.elements.len() == LONG_SET_MEMBERS + 4));
+}
+
+#[tokio::test(start_paused = true)]
+async fn report_says_that_lists_are_missing_until_they_are_loaded() {
+    let state = tempfile::tempdir().unwrap();
+    let fake = Shared::default();
+    stop(start(&fake, Some(state.path())).await).await;
+    let wanted = fake.with(|fake| fake.actual().sets.clone());
+
+    // The boot has ended after its first step. The fake refuses the saved script too.
+    let refill = |name: &str, kind, elements| Operation::RefillSet {
+        name: name.to_owned(),
+        set: Set::new(kind, elements),
+    };
+    let first_step = [
+        refill(SET, SetKind::Addresses(Family::V4), Elements::new()),
+        refill(missing_lists::SWITCH, SetKind::Families, trial_rules::all_packets()),
+    ];
+    fake.with(|fake| fake.commit_foreign(&first_step, "nft (pid 7)", "added the table"));
+    fake.with(FakeNft::drain);
+
+    let mut running = Running::start_in(fake.clone(), Some(state.path()));
+    running.until(|report| report.message.ends_with("blocks and long lists are still loading")).await;
+    running.inputs.send(input(1, &block("list", (0..LONG_SET_MEMBERS + 5).map(address)))).await.unwrap();
+    running.sync().await;
+
+    assert_eq!(running.report.borrow().message, "");
+    assert_eq!(fake.with(|fake| fake.actual().sets.clone()), wanted);
 }

@@ -16,7 +16,7 @@ use appliance_tests::process::{cpu, written};
 use appliance_tests::{prerequisites, units};
 
 /// The optimised binary of 0.6.0, which `make bench` builds.
-const BASELINE: &str = "baselines/872bb7fb/appliance";
+pub(super) const BASELINE: &str = "baselines/872bb7fb/appliance";
 
 const SIZES: [u32; 3] = [0, 50_000, 500_000];
 
@@ -79,6 +79,11 @@ fn print_rows(name: &str, other: &str, [ours, theirs]: [[f64; 2]; 2], target: f6
     print_row(&format!("  against {other}, 0.6.0"), theirs[0] / theirs[1], None);
 }
 
+/// The lines of a list. No two networks are adjacent, so that none are joined.
+pub(super) fn networks(count: u32) -> String {
+    (0..count).map(|number| format!("{}/24\n", Ipv4Addr::from_bits(0x0b00_0000 + 512 * number))).collect()
+}
+
 /// A protected host with a list.
 struct Device {
     node: Node,
@@ -95,7 +100,7 @@ struct Boot {
 }
 
 impl Device {
-    fn start(host: Host, binary: &Path, networks: u32) -> Device {
+    fn start(host: Host, binary: &Path, size: u32) -> Device {
         let mut node = Node::prepare(&host, "h1", &[]);
         node.set_binary(binary);
         node.keep_run_dir_in_memory();
@@ -103,9 +108,8 @@ impl Device {
 
         let device = Device { node, binary: binary.to_owned(), _host: host };
         device.ctl("protect --yes --ssh-port 22 --allow 443 --wait", "");
-        if networks > 0 {
-            let net = |number: u32| format!("{}/24\n", Ipv4Addr::from_bits(0x0b00_0000 + 512 * number));
-            device.ctl("block -f - --list feed --wait", &String::from_iter((0..networks).map(net)));
+        if size > 0 {
+            device.ctl("block -f - --list feed --wait", &networks(size));
         }
         device
     }

@@ -1,7 +1,10 @@
 //! The cost of a port forward for a packet, beside a minimal nft table and firewalld. All gateways send the packets to the same kind of
 //! target, whose socket never reads them.
+//!
+//! An argument names another binary in place of the release 0.6.0.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use appliance_bench::datagrams::{self, CLIENT, SERVER};
@@ -9,6 +12,9 @@ use appliance_bench::targets::{middle, milliseconds, print_heading, print_ratio,
 use appliance_tests::netns::{Host, Lan, Namespace};
 use appliance_tests::node::Node;
 use appliance_tests::other_firewalls::OtherFirewalls;
+use appliance_tests::prerequisites;
+
+use crate::programs::long_lists::{self, BASELINE};
 
 const TARGET: &str = "198.51.100.2";
 const TARGET_PORT: u16 = 53;
@@ -16,6 +22,8 @@ const TARGET_PORT: u16 = 53;
 /// With many forwards, the measured port is the last one.
 const FORWARDS: u16 = 1_000;
 const LAST_PORT: u16 = 12_000;
+
+const BLOCKED_NETWORKS: u32 = 50_000;
 
 const ROUNDS: u16 = 41;
 const CONNECTIONS_PER_ROUND: u16 = 250;
@@ -28,7 +36,8 @@ struct Gateway {
     _target: Namespace,
 }
 
-pub(crate) fn run(_: &[String]) {
+pub(crate) fn run(arguments: &[String]) {
+    let baseline = arguments.first().map_or_else(|| prerequisites::tool(BASELINE), PathBuf::from);
     let lan = Lan::new();
     let gateways = [2, 3, 4, 5, 6, 7].map(|number| Gateway::new(lan.host(number)));
     let [one, many, unprotected, minimal, firewalld_one, firewalld_many] = &gateways;
@@ -69,6 +78,25 @@ pub(crate) fn run(_: &[String]) {
     print_row("the first packet, with 1,000 forwards, ns", with_many, Some((1.2 * with_one).round()));
     print_ratio("with one forward", with_one, with_many);
     print_ratio("firewalld", theirs_with_many, with_many);
+
+    beside_list(&lan, &baseline);
+}
+
+/// The minimal table has no list, so the ratio includes the lookup of the source in the blocked networks.
+fn beside_list(lan: &Lan, baseline: &Path) {
+    let [ours, theirs, minimal] = [8, 9, 10].map(|number| Gateway::new(lan.host(number)));
+    minimal.load_minimal_table();
+    let _nodes = [(&ours, &*prerequisites::appliance()), (&theirs, baseline)].map(|(gateway, binary)| {
+        let node = gateway.start_node_of(binary, 1, true);
+        let block = ["block", "-f", "-", "--list", "feed", "--wait"];
+        let _ = node.ctl_of(binary, &block, &long_lists::networks(BLOCKED_NETWORKS)).success();
+        node
+    });
+
+    let times = datagrams::nanoseconds(&[&ours, &theirs, &minimal].map(Gateway::establish));
+    print_row("a forwarded packet beside 50,000 blocked networks, ns", times[0], None);
+    print_row("  against a minimal nft table", times[0] / times[2], Some(1.25));
+    print_row("  against a minimal nft table, 0.6.0", times[1] / times[2], None);
 }
 
 impl Gateway {
@@ -100,14 +128,20 @@ impl Gateway {
     }
 
     fn start_node(&self, count: u16, protects: bool) -> Node {
+        self.start_node_of(&prerequisites::appliance(), count, protects)
+    }
+
+    fn start_node_of(&self, binary: &Path, count: u16, protects: bool) -> Node {
         let mut file = if protects { "protect --all --ssh-port 22\n" } else { "" }.to_owned();
         file.extend(
             ports(count)
                 .map(|port| format!("port-forward {port}/udp --to {TARGET}:{TARGET_PORT} --at all\n")),
         );
 
-        let node = Node::start(&self.host, "h1");
-        let _ = node.ctl_with(&["sync", "-f", "-", "--yes", "--wait"], &file).success();
+        let mut node = Node::prepare(&self.host, "h1", &[]);
+        node.set_binary(binary);
+        node.run();
+        let _ = node.ctl_of(binary, &["sync", "-f", "-", "--yes", "--wait"], &file).success();
         node
     }
 
