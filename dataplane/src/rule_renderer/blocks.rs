@@ -27,7 +27,10 @@ pub(super) fn render(table: &mut TableBuilder<'_>) {
         return;
     }
 
+    // Replies come first, because a lookup in a long list costs as much as all other rules together.
     let mut base = accept_ipv6(table);
+    base.push(Rule::new("reply", vec![Expr::Reply, Expr::accept()]));
+
     let mut timed = Vec::new();
     for (id, blocked) in &structure.blocks {
         let Some(kinds) = structure.sets.get(id) else { continue };
@@ -51,10 +54,7 @@ pub(super) fn render(table: &mut TableBuilder<'_>) {
     }
 
     let loopback = Expr::Interface { side: Side::Source, name: LOOPBACK.to_owned() };
-    let mut blocked = vec![
-        Rule::new("this host", vec![loopback, Expr::accept()]),
-        Rule::new("reply", vec![Expr::Reply, Expr::accept()]),
-    ];
+    let mut blocked = vec![Rule::new("this host", vec![loopback, Expr::accept()])];
     blocked.extend(failsafe_chains::never_blocked(table));
     blocked.push(Rule::new(Purpose::Blocked, vec![Expr::Counter, Expr::drop()]));
     table.add_chain(BLOCKED, Chain::new(blocked).with_interim(Interim::Whole));

@@ -8,8 +8,8 @@ use appliance_resources::packet::TCP;
 use appliance_resources::packet::stage::Stage;
 
 use crate::nft::{Chain, Expr, Op, Rule};
-use crate::rule_renderer::TableBuilder;
 use crate::rule_renderer::base_chains::hook;
+use crate::rule_renderer::{TableBuilder, endpoint_chains};
 
 pub(super) fn render(table: &mut TableBuilder<'_>) {
     add_chain(table, "severed-forward", Stage::ForwardEgress);
@@ -27,6 +27,10 @@ fn add_chain(table: &mut TableBuilder<'_>, name: &str, last: Stage) {
     let mut hook = hook(table, last);
     hook.priority += 1;
     let exprs = vec![Expr::Severed, Expr::L4Proto { op: Op::Eq, protocol: TCP }, Expr::drop()];
+
+    // Without this rule, each packet would pay for the lookup that tells whether the host is disarmed.
+    let known = Rule::new(endpoint_chains::KNOWN, vec![Expr::Established, Expr::accept()]);
+
     // `TableBuilder::add_chain` would add the chains and sets for samples to a host without any policy.
-    table.ruleset.chains.insert(name.to_owned(), Chain::base(hook, vec![Rule::new("severed", exprs)]));
+    table.ruleset.chains.insert(name.to_owned(), Chain::base(hook, vec![known, Rule::new("severed", exprs)]));
 }

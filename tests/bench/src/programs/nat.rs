@@ -93,8 +93,15 @@ fn beside_list(lan: &Lan, baseline: &Path) {
         node
     });
 
-    let times = datagrams::nanoseconds(&[&ours, &theirs, &minimal].map(Gateway::establish));
-    print_row("a forwarded packet beside 50,000 blocked networks, ns", times[0], None);
+    // The receiver discards a frame for another hardware address at once, so that one costs only the time of the sender.
+    let nobody = Gateway::new(lan.host(11));
+    nobody.client.ip(&["neighbour", "add", SERVER, "lladdr", "02:00:00:00:00:01", "dev", "eth1"]);
+    let mut sockets = Vec::from([&ours, &theirs, &minimal].map(Gateway::establish));
+    sockets.push(datagrams::socket(&nobody.client, CLIENT, LAST_PORT));
+
+    let times = datagrams::nanoseconds(&sockets);
+    let times = Vec::from_iter(times.iter().map(|time| time - times[3]));
+    print_row("forwarded beside 50,000 networks, less the sender, ns", times[0], None);
     print_row("  against a minimal nft table", times[0] / times[2], Some(1.25));
     print_row("  against a minimal nft table, 0.6.0", times[1] / times[2], None);
 }
