@@ -8,9 +8,10 @@ UNITS='appliance-firewall.service appliance.service'
 # rpm runs its scripts in a chroot instead of setting a variable.
 systemd_runs() { [ -z "${DPKG_ROOT:-}" ] && [ -d /run/systemd/system ]; }
 
-has_table() { nft --terse list table inet appliance >/dev/null 2>&1; }
+# These avoid `nft list table`, which needs more than 1 KB of memory for each entry of a list.
+has_table() { nft list tables 2>/dev/null | grep -qx 'table inet appliance'; }
 
-has_nat() { nft --terse list table inet appliance 2>/dev/null | grep -q 'type nat hook'; }
+has_nat() { nft --terse list ruleset inet 2>/dev/null | sed -n '/^table inet appliance {/,/^}/p' | grep -q 'type nat hook'; }
 
 # The settings of the interfaces whose forwarding the node has switched on for NAT, and marked with its tag. They must be switched off
 # before the table is deleted, because only the table limits that forwarding.

@@ -72,8 +72,8 @@ impl Copier {
         }
     }
 
-    /// Copies what has changed. The node appends bans to the saved ruleset, and replaces the file for any other change. The copy does the
-    /// same.
+    /// Copies what has changed. The node appends some changes to the saved ruleset, and replaces the file for the others. The copy does
+    /// the same.
     fn copy_changes(&mut self) -> io::Result<()> {
         let mut saved = match File::open(&self.saved) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),

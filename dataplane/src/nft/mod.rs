@@ -70,8 +70,8 @@ pub trait Nft: Send {
         async { Ok(Outline { table: self.list().await?, unread: Vec::new() }) }
     }
     /// Reads the members of the sets in `part`, which are those that an outline has left out. Other calls need not wait for the result.
-    fn read_members(&mut self, part: Actual) -> BoxFuture<'static, Result<Actual, NftError>> {
-        Box::pin(std::future::ready(Ok(part)))
+    fn read_members(&mut self, _part: Actual) -> BoxFuture<'static, Result<Actual, NftError>> {
+        Box::pin(std::future::ready(Err(NftError::Unavailable("no outline leaves out a set".to_owned()))))
     }
     /// The table as nft's text, with counters and without the members of sets. `None` if it does not exist.
     fn text(&mut self) -> impl Future<Output = Result<Option<String>, NftError>> + Send;

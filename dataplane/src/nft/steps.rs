@@ -29,6 +29,9 @@ const STEP: &str = " # step ";
 /// Begins a line that only a step has.
 const ONLY_IN_STEP: &str = "#steps:";
 
+/// The members of the marker while lists are missing.
+const BOTH_FAMILIES: &str = "    elements = { ipv4, ipv6 }";
+
 /// The members of lists in one step. nft needs about 12 MB for them.
 const STEP_MEMBERS: usize = LONG_SET_MEMBERS;
 
@@ -37,8 +40,9 @@ const STEP_MEMBERS: usize = LONG_SET_MEMBERS;
 pub(crate) struct Steps {
     /// The sets that the first step leaves empty. Each has the position of its first member; [`STEP_MEMBERS`] positions are one step.
     later: BTreeMap<String, usize>,
-    changes: usize,
-    last: usize,
+    /// The step with the appended changes of these sets.
+    changes_step: usize,
+    last_step: usize,
 }
 
 impl Steps {
@@ -61,10 +65,10 @@ impl Steps {
             }
             position.div_ceil(STEP_MEMBERS)
         };
-        let changes = place(false, 1);
-        let last = place(true, changes + 1);
+        let changes_step = place(false, 1);
+        let last_step = place(true, changes_step + 1);
 
-        Steps { later, changes, last }
+        Steps { later, changes_step, last_step }
     }
 
     /// Whether any set is filled after the first step.
@@ -79,20 +83,33 @@ impl Steps {
 
     /// The end of a line that changes the members of a later set, which is no interval set.
     pub(crate) fn mark_of_changes(&self) -> String {
-        format!("{STEP}{}", self.changes)
+        format!("{STEP}{}", self.changes_step)
     }
 
-    /// The script of [`script::boot`] in these steps. The set `switch` has both address families until the last step.
-    pub(crate) fn script(&self, ruleset: &Ruleset, switch: &str) -> String {
+    /// The script of [`script::boot`] with only the first step, so that the set `marker` keeps its members.
+    pub(crate) fn script_without_lists(&self, ruleset: &Ruleset, marker: &str) -> String {
+        script::boot_with(ruleset, &|name, _| match name == marker {
+            true => Some(format!("{BOTH_FAMILIES}\n")),
+            false => self.is_later(name).then(String::new),
+        })
+    }
+
+    /// The script of [`script::boot`] in these steps. The set `marker` has both address families until the last step.
+    pub(crate) fn script(&self, ruleset: &Ruleset, marker: &str) -> String {
         script::boot_with(ruleset, &|name, set| match self.later.get(name) {
             Some(position) => Some(members_in_steps(&ruleset.table, name, set, *position)),
-            None if name == switch && self.has_later_sets() => Some(format!(
-                "{ONLY_IN_STEP}    elements = {{ ipv4, ipv6 }}\n{ONLY_IN_STEP}flush set inet {} {name}{STEP}{}\n",
-                ruleset.table, self.last
+            None if name == marker && self.has_later_sets() => Some(format!(
+                "{ONLY_IN_STEP}{BOTH_FAMILIES}\n{ONLY_IN_STEP}flush set inet {} {name}{STEP}{}\n",
+                ruleset.table, self.last_step
             )),
             None => None,
         })
     }
+}
+
+/// Whether a script has more than one step.
+pub(crate) fn has_several(script: &str) -> bool {
+    script.lines().any(|line| line.starts_with(ONLY_IN_STEP))
 }
 
 /// The lines for the members of a set. They repeat its declaration, because `add element` would download all interval sets.
@@ -165,10 +182,10 @@ mod tests {
     use crate::nft::summary::TableSummary;
     use crate::nft::{Actual, Chain, Element, Elements, Expr, Family, Rule, SetKind};
 
-    /// A table with a switch and these sets. Those whose names begin with `n` are interval sets.
+    /// A table with a marker and these sets. Those whose names begin with `n` are interval sets.
     fn ruleset(sets: &[(&str, usize)]) -> Ruleset {
         let mut ruleset = Ruleset::new("t");
-        ruleset.sets.insert("switch".into(), Set::new(SetKind::Families, Elements::new()));
+        ruleset.sets.insert("marker".into(), Set::new(SetKind::Families, Elements::new()));
         ruleset.chains.insert("c".into(), Chain::new(vec![Rule::new("a # step 1", vec![Expr::drop()])]));
 
         for (name, count) in sets {
@@ -181,8 +198,8 @@ mod tests {
     }
 
     fn script(ruleset: &Ruleset) -> String {
-        let lists = ruleset.sets.iter().filter(|(name, _)| *name != "switch");
-        Steps::new(lists.map(|(name, set)| (name.as_str(), set)).collect()).script(ruleset, "switch")
+        let lists = ruleset.sets.iter().filter(|(name, _)| *name != "marker");
+        Steps::new(lists.map(|(name, set)| (name.as_str(), set)).collect()).script(ruleset, "marker")
     }
 
     #[test]
@@ -205,7 +222,7 @@ mod tests {
         let steps = Vec::from_iter(transactions(&script(&ruleset)));
 
         assert!(steps[0].contains("elements = { ipv4, ipv6 }") && steps[0].contains("a # step 1"));
-        assert_eq!(steps.last().unwrap(), "flush set inet t switch\n");
+        assert_eq!(steps.last().unwrap(), "flush set inet t marker\n");
         assert_eq!(
             Vec::from_iter(steps.into_iter().map(describe)),
             [" 6000", "bc 10000", "c 5000", "n 10000", "n 10000", "n 5000", " 0"]

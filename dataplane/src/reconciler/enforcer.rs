@@ -252,11 +252,21 @@ impl<N: Nft> Enforcer<N> {
 
     /// Replaces the table by a saved script. It succeeds even if the long lists cannot be loaded, because the rules are in force then.
     pub(super) async fn load(&mut self, script: String) -> Result<(), NftError> {
+        let has_rules = |table: &Actual| table.chains.values().any(|chain| !chain.rules.is_empty());
+        let are_lists_in_force = self.known_table().is_some_and(has_rules) && !self.lacks_lists();
         self.cache = TableCache::Empty;
         self.has_new_learned_sets = true;
-        for committed in steps::load(&mut self.nft, &script).await? {
-            self.commits.record(committed);
+
+        // Steps would lift the blocks for a while. They are the second choice then, for a host with too little memory.
+        let mut at_once = None;
+        if are_lists_in_force && steps::has_several(&script) {
+            at_once = self.nft.load(script.clone()).await.inspect_err(|error| debug!("{error}")).ok();
         }
+        let commits = match at_once {
+            Some(committed) => vec![committed],
+            None => steps::load(&mut self.nft, &script).await?,
+        };
+        commits.into_iter().for_each(|committed| self.commits.record(committed));
         self.saved_digests.clear();
 
         let outlined = self.outline().await?;

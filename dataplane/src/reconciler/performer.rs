@@ -14,7 +14,7 @@ use crate::foreign_drops;
 use crate::nft::actual::Difference;
 use crate::nft::plan::LoadMode;
 use crate::nft::summary::TableSummary;
-use crate::nft::{Nft, NftError, interim};
+use crate::nft::{Nft, NftError, interim, steps};
 use crate::policy::bindings::Bindings;
 use crate::reconciler::controller::{
     Action, ChangedBy, Event, Finding, Outcome, Request, StartResult, Stored, Table,
@@ -169,7 +169,7 @@ impl<N: Nft> Performer<N> {
 
     /// Finds a change by another process whose announcement was lost, or that was made while the node was stopped.
     pub(super) fn find_unannounced_change(&mut self, generation: Option<u32>) -> Option<Event> {
-        let changed_by = self.enforcer.check_generation(generation?);
+        let changed_by = generation.and_then(|generation| self.enforcer.check_generation(generation));
         let changed_by =
             changed_by.or_else(|| self.enforcer.finds_changed_long_set().then_some(ChangedBy::Unknown));
         changed_by.map(Event::ForeignChange)
@@ -213,11 +213,15 @@ impl<N: Nft> Performer<N> {
         // `Some` if the listing of the earlier loop is still valid. The value says whether that loop has found the table intact.
         let adopted = self.earlier_listing.take().and_then(|listing| self.enforcer.adopt_listing(listing));
         let audited = if adopted.is_some() { Ok(Vec::new()) } else { self.audit_last_ruleset().await };
-        self.reporter.set_lists_missing(self.enforcer.lacks_lists());
+        let lacks_lists = self.enforcer.lacks_lists();
+        self.reporter.set_lists_missing(lacks_lists);
 
         let is_missing = self.enforcer.is_table_missing();
         match audited {
-            Ok(found) => StartResult::Listed { found, is_missing, is_intact: adopted == Some(true) },
+            Ok(mut found) => {
+                found.extend(lacks_lists.then(|| Difference("its long lists were not loaded".to_owned())));
+                StartResult::Listed { found, is_missing, is_intact: adopted == Some(true) }
+            }
             Err(error) => StartResult::NotListed(error),
         }
     }
@@ -248,10 +252,18 @@ impl<N: Nft> Performer<N> {
     }
 
     async fn load_script(&mut self, script: String) -> StartResult {
-        if let Err(error) = self.enforcer.load(script).await {
+        let lacked_lists = self.enforcer.lacks_lists();
+        self.reporter.set_lists_missing(lacked_lists || steps::has_several(&script));
+
+        let loaded = self.enforcer.load(script).await;
+        self.reporter.set_lists_missing(if loaded.is_ok() {
+            self.enforcer.lacks_lists()
+        } else {
+            lacked_lists
+        });
+        if let Err(error) = loaded {
             return StartResult::NotLoaded(error);
         }
-        self.reporter.set_lists_missing(self.enforcer.lacks_lists());
 
         let changed_by = self.enforcer.drain_foreign_change();
         StartResult::Loaded { table: self.enforcer.known_table().cloned(), changed_by }

@@ -1,13 +1,13 @@
 //! Keeps the policy closed while long lists are missing. At boot, the rules are loaded before the members of these lists (`nft::steps`).
 //!
 //! ```text
-//!  meta nfproto @lists_missing tcp dport 443        drop     the guard
+//!  meta nfproto @lists_missing tcp dport 443        drop     the wider rule
 //!  tcp dport 443 ip saddr @list                     drop     the rule
 //! ```
 //!
-//! The *switch* is a set that has members only during that time. A rule gets a *guard* if an incomplete list could make it let too much
-//! pass. The guard drops each packet that meets the other conditions of the rule. Blocks get no guard, because it would close the whole
-//! host, with its SSH port.
+//! The *marker* is a set that has members only during that time. If an incomplete list could make a rule let too much pass, a *wider rule*
+//! comes before it, and drops each packet that meets its other conditions. Blocks get none, because it would close the whole host, with
+//! its SSH port.
 
 use appliance_resources::Action;
 
@@ -17,36 +17,36 @@ use crate::policy::desired::{EntityMatch, PolicyRule, SetId};
 use crate::rule_renderer::TableBuilder;
 use crate::rule_renderer::rule_matches::kernel_rules;
 
-/// The name of the switch.
-pub(crate) const SWITCH: &str = "lists_missing";
+/// The name of the marker.
+pub(crate) const MARKER: &str = "lists_missing";
 
 /// Whether a table in the kernel lacks members of its lists.
 pub(crate) fn are_missing(table: &Actual) -> bool {
-    matches!(table.sets.get(SWITCH), Some(ActualSet::Known(switch)) if !switch.elements.is_empty())
+    matches!(table.sets.get(MARKER), Some(ActualSet::Known(marker)) if !marker.elements.is_empty())
 }
 
-/// Adds the switch if the table has sets that can be loaded later: those of blocks, and those that selectors share.
+/// Adds the marker if the table has sets that can be loaded later: those of blocks, and those that selectors share.
 pub(super) fn render(table: &mut TableBuilder<'_>) {
     if !table.structure.blocks.is_empty() || !table.structure.shared.is_empty() {
-        table.add_set(SWITCH, Set::new(SetKind::Families, Elements::new()));
+        table.add_set(MARKER, Set::new(SetKind::Families, Elements::new()));
     }
 }
 
 /// The kernel rules that must come before those of a policy rule. Most rules need none.
-pub(super) fn guard(table: &mut TableBuilder<'_>, rule: &PolicyRule, label: &RuleLabel) -> Vec<Rule> {
+pub(super) fn wider_rules(table: &mut TableBuilder<'_>, rule: &PolicyRule, label: &RuleLabel) -> Vec<Rule> {
     let shared = &table.structure.shared;
     let has_list = |selector: &Option<SetId>| selector.as_ref().is_some_and(|id| shared.contains_key(id));
 
     let selects_list = has_list(&rule.source.set) || has_list(&rule.destination.set);
     let excludes_list = has_list(&rule.source.not_set) || has_list(&rule.destination.not_set);
-    let needs_guard = match rule.action {
+    let may_open = match rule.action {
         Action::Deny => selects_list,
         Action::Allow => excludes_list,
         // Either the rest of this tier or the next one can be the stricter one.
         Action::Pass => selects_list || excludes_list,
         Action::Log => false,
     };
-    if !needs_guard {
+    if !may_open {
         return Vec::new();
     }
 
@@ -59,7 +59,7 @@ pub(super) fn guard(table: &mut TableBuilder<'_>, rule: &PolicyRule, label: &Rul
 
     let mut rules = kernel_rules(table, &wider, label, &[Expr::Counter, Expr::drop()]);
     for rule in &mut rules {
-        rule.exprs_mut().insert(0, Expr::NfProtoSet { set: SWITCH.to_owned() });
+        rule.exprs_mut().insert(0, Expr::NfProtoSet { set: MARKER.to_owned() });
     }
     rules
 }

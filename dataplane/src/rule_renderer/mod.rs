@@ -16,7 +16,7 @@
 //! Every stage of `appliance_resources::packet::stage` has such chains. `base_chains` has the hooks and the maps from interface to
 //! endpoint chain. `endpoint_chains` calls `failsafe_chains` and `policy_chains`, and `rule_matches` translates the
 //! conditions of one rule, with `alternatives` for its lists, `shared_lookups` for selectors that match large network sets, and
-//! `link_local` for those that match hosts on a link. `missing_lists` guards such rules while a boot loads their networks.
+//! `link_local` for those that match hosts on a link. `missing_lists` keeps the policy closed while a boot loads those sets.
 //! `blocks`, `nat`, `ipvs`, `past_docker`, `severed`, `cluster_access` and `protected_host` add the rules that belong to no policy, and
 //! `samples` those that report to the node.
 //! `policy_lists`, `sections`, `index` and `keys` divide long lists, and `cache` keeps what a change does not touch.

@@ -63,7 +63,7 @@ fn render_rule(table: &mut TableBuilder<'_>, chain: &RuleChain, index: usize) ->
     }
 
     let label = RuleLabel::Policy { direction: chain.direction, index, policy: (*rules.key).clone() };
-    let mut rendered = missing_lists::guard(table, rule, &label);
+    let mut rendered = missing_lists::wider_rules(table, rule, &label);
     rendered.extend(kernel_rules(table, rule, &label, &actions));
     rendered
 }

@@ -1,6 +1,6 @@
 //! Writes a change of the ruleset as nft commands, which `last_script` appends to the saved script.
 //!
-//! nft runs the script and its changes as one transaction, so a boot has the same result as with a script of the new ruleset.
+//! nft runs the changes of rules in the same transaction as the rules before them, so a boot never enforces an earlier version.
 //! `TableSummary::of_script` reads these commands too.
 
 use std::collections::BTreeSet;
@@ -18,22 +18,32 @@ pub(super) struct Changes {
     /// The total size of the interval sets that the commands change. It measures their cost at boot, because nft sorts such a set again
     /// for each command.
     pub(super) sorted_members: usize,
+    /// Whether more than blocks has changed.
+    pub(super) has_rules: bool,
 }
 
 impl Changes {
     /// `None` if the script should be replaced. For a change of rules, that is avoided only if the script has long lists.
     pub(super) fn between(old: &Ruleset, new: &Ruleset, steps: &Steps) -> Option<Changes> {
-        let can_append = match steps.has_later_sets() {
-            true => keeps_structure(old, new),
-            false => without_blocks(old) == without_blocks(new),
-        };
+        let has_rules = without_blocks(old) != without_blocks(new);
+        if has_rules && !(steps.has_later_sets() && keeps_structure(old, new)) {
+            return None;
+        }
+
+        // A boot that ends between two steps would keep a removed member. Only for a block does that open nothing.
         let deleted = deleted_sets(old, new);
-        if !can_append || deleted.iter().any(|name| steps.is_later(name)) {
+        let loses_member = |name: &str, set: &Set| {
+            new.sets.get(name).is_some_and(|now| !now.elements.delta_from(&set.elements).removed.is_empty())
+        };
+        let needs_new_steps = |(name, set): (&String, &Set)| {
+            deleted.contains(name.as_str()) || (!name.starts_with(names::BLOCKED) && loses_member(name, set))
+        };
+        if old.sets.iter().filter(|(name, _)| steps.is_later(name)).any(needs_new_steps) {
             return None;
         }
 
         let table = &new.table;
-        let mut changes = Changes { commands: String::new(), sorted_members: 0 };
+        let mut changes = Changes { commands: String::new(), sorted_members: 0, has_rules };
         // The sets and chains that are written with their whole content.
         let mut written = Ruleset::new(table);
 
@@ -128,7 +138,7 @@ fn deleted_sets<'a>(old: &'a Ruleset, new: &Ruleset) -> BTreeSet<&'a str> {
 /// Clones share rules and members, so this is cheap.
 fn without_blocks(ruleset: &Ruleset) -> Ruleset {
     let mut rest = ruleset.clone();
-    rest.sets.retain(|name, _| !name.starts_with(names::BLOCKED) && name != missing_lists::SWITCH);
+    rest.sets.retain(|name, _| !name.starts_with(names::BLOCKED) && name != missing_lists::MARKER);
     rest.chains.retain(|name, _| !name.starts_with(blocks::CHAIN));
     rest
 }

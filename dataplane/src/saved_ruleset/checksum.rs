@@ -61,6 +61,11 @@ pub(super) fn valid_beginning(text: &str) -> Option<&str> {
     valid
 }
 
+/// The number of lines with a checksum, correct or not.
+pub(super) fn count(text: &str) -> usize {
+    text.lines().filter(|line| line.starts_with(MARK)).count()
+}
+
 /// Appends the checksum to `text`, which must end with a newline.
 pub(crate) fn append(text: &str) -> String {
     format!("{text}{MARK}{}\n", checksum(text))

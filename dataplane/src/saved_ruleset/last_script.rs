@@ -48,7 +48,7 @@ impl LastScript {
                 return Ok(last);
             }
             if let Some(changes) = last.changes_that_fit(&ruleset) {
-                match last.append(directory, &changes) {
+                match last.append(directory, &changes, &ruleset) {
                     Ok(()) => return Ok(LastScript { ruleset, ..last }),
                     Err(error) => warn!("cannot append to {RULESET_FILE}, which is replaced: {error}"),
                 }
@@ -57,7 +57,7 @@ impl LastScript {
 
         let lists = ruleset.sets.iter().filter(|(name, _)| names::may_be_loaded_later(name));
         let steps = Steps::new(lists.map(|(name, set)| (name.as_str(), set)).collect());
-        let text = steps.script(&ruleset, missing_lists::SWITCH);
+        let text = steps.script(&ruleset, missing_lists::MARKER);
         let checksum = script_files::write(directory, &text)?;
         Ok(LastScript {
             ruleset,
@@ -81,8 +81,17 @@ impl LastScript {
         })
     }
 
-    fn append(&mut self, directory: &Path, changes: &Changes) -> io::Result<()> {
+    fn append(&mut self, directory: &Path, changes: &Changes, ruleset: &Ruleset) -> io::Result<()> {
         script_files::sync_revision(directory)?;
+
+        // A boot falls back on the previous script if this one is damaged, and rules from before many changes could open the host.
+        if changes.has_rules {
+            script_files::write_previous(
+                directory,
+                &self.steps.script_without_lists(ruleset, missing_lists::MARKER),
+            )?;
+        }
+
         let mut file = File::options().read(true).append(true).open(directory.join(RULESET_FILE))?;
         if !self.checksum.is_of(&mut file)? {
             return Err(io::Error::other("its content has changed"));

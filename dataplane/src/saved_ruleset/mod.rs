@@ -2,7 +2,7 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `ruleset.nft`, `ruleset.previous.nft` | the last two enforced rulesets as nft scripts with checksums (`script_files`) |
+//! | `ruleset.nft`, `ruleset.previous.nft` | the last enforced ruleset and its fallback, as nft scripts with checksums (`script_files`) |
 //! | `notes` | the interfaces that the endpoints have protected, hashes of the chains, and the DNS names of the rules (`notes`) |
 //! | `revision` | the revision of the policy in the kernel, and whether `ruleset.nft` is that policy (`revision_file`) |
 //!

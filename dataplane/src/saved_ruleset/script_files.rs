@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use appliance_resources::compact::CompactSort;
 use tracing::{error, warn};
 
-use crate::nft::script;
+use crate::nft::{script, steps};
 use crate::saved_ruleset::checksum::{self, RunningChecksum};
 use crate::saved_ruleset::notes::Notes;
 use crate::saved_ruleset::revision_file::{self, REVISION_FILE};
@@ -15,7 +15,7 @@ use crate::saved_ruleset::revision_file::{self, REVISION_FILE};
 /// The last enforced ruleset.
 pub const RULESET_FILE: &str = "ruleset.nft";
 
-/// The ruleset before it.
+/// The ruleset before it. If rules were appended to the last one, it has these rules without their long lists instead.
 pub const PREVIOUS_FILE: &str = "ruleset.previous.nft";
 
 /// The next ruleset, while it is being written.
@@ -105,7 +105,10 @@ pub(super) fn read(directory: &Path) -> Result<Vec<SavedScript>, ScriptFileError
             Ok(bytes) => {
                 let checksum::Checked { text, valid } = checksum::verify(&bytes);
                 if !valid && let Some(beginning) = checksum::valid_beginning(&text) {
-                    scripts.push(SavedScript { path, text: beginning.to_owned(), valid: true, is_cut: true });
+                    // If more than the last change of a script with steps is lost, the previous script has newer rules.
+                    let valid =
+                        !steps::has_several(beginning) || checksum::count(&text[beginning.len()..]) <= 2;
+                    scripts.push(SavedScript { path, text: beginning.to_owned(), valid, is_cut: true });
                 } else if valid || is_complete(&text) {
                     scripts.push(SavedScript { path, text, valid, is_cut: false });
                 } else {
@@ -152,6 +155,15 @@ pub(super) fn write(directory: &Path, text: &str) -> io::Result<RunningChecksum>
     fs::rename(&new, &path)?;
     File::open(directory)?.sync_all()?;
     Ok(written)
+}
+
+/// Replaces the previous ruleset atomically.
+pub(super) fn write_previous(directory: &Path, text: &str) -> io::Result<()> {
+    let new = directory.join(NEW_FILE);
+
+    write_new(&new, text).inspect_err(|_| drop(fs::remove_file(&new)))?;
+    fs::rename(&new, directory.join(PREVIOUS_FILE))?;
+    File::open(directory)?.sync_all()
 }
 
 fn write_new(path: &Path, text: &str) -> io::Result<RunningChecksum> {

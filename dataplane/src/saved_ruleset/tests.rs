@@ -1,12 +1,14 @@
 //! Tests with damaged files and a disk that does not answer.
 
 use std::fs;
+use std::net::Ipv4Addr;
 use std::path::Path;
 use std::time::Duration;
 
 use super::revision_file::{REVISION_FILE, last_revision};
 use super::*;
-use crate::nft::{Chain, Expr, Rule, Ruleset, script};
+use crate::nft::{Chain, Element, Expr, Family, Rule, Ruleset, Set, SetKind, script};
+use crate::rule_renderer::missing_lists;
 
 /// A ruleset with one chain of this name.
 fn ruleset(chain: &str) -> Ruleset {
@@ -167,4 +169,53 @@ async fn hanging_disk_delays_a_change_only_until_the_time_limit() {
     let _pipes =
         [ruleset_file, revision_file].map(|path| fs::File::options().read(true).write(true).open(path));
     writer.finish().await;
+}
+
+/// [`ruleset`] with a long list in the set `name`, whose first member is `first`.
+fn with_list(chain: &str, name: &str, first: u32) -> Ruleset {
+    let members = (first..15_000).map(|number| Element::address(Ipv4Addr::from_bits(number).into()));
+
+    let mut ruleset = ruleset(chain);
+    ruleset.sets.insert(name.to_owned(), Set::new(SetKind::Addresses(Family::V4), members.collect()));
+    ruleset.sets.insert(missing_lists::MARKER.to_owned(), Set::new(SetKind::Families, Default::default()));
+    ruleset
+}
+
+/// Saves the rulesets in turn, and returns the last script with the number of its checksums.
+fn save_all(directory: &Path, rulesets: impl IntoIterator<Item = Ruleset>) -> (String, usize) {
+    let mut last = None;
+    for ruleset in rulesets {
+        last = Some(LastScript::save(directory, last, ruleset).unwrap());
+    }
+
+    let script = fs::read_to_string(directory.join(RULESET_FILE)).unwrap();
+    let checksums = checksum::count(&script);
+    (script, checksums)
+}
+
+#[test]
+fn removal_from_a_long_list_is_appended_only_if_the_list_is_blocked() {
+    for (set, checksums) in [("blocked4_addresses_always", 2), ("l4_admitted", 1)] {
+        let directory = tempfile::tempdir().unwrap();
+        assert_eq!(save_all(directory.path(), [0, 1].map(|first| with_list("a", set, first))).1, checksums);
+    }
+}
+
+#[test]
+fn damage_in_appended_rules_loses_at_most_the_last_change() {
+    let directory = tempfile::tempdir().unwrap();
+    let chains = ["first", "second", "third", "fourth"];
+    let (script, checksums) = save_all(directory.path(), chains.map(|chain| with_list(chain, "l4_a", 0)));
+    assert_eq!(checksums, chains.len());
+
+    for (damaged, expected) in
+        [("first", "fourth"), ("second", "fourth"), ("third", "fourth"), ("fourth", "third")]
+    {
+        let text = script.replace(&format!("chain {damaged} {{"), "chain damaged {");
+        fs::write(directory.path().join(RULESET_FILE), text).unwrap();
+
+        let (best, _) = scripts(directory.path()).remove(0);
+        let last_chain = best.lines().filter_map(crate::filtered_endpoints::chain).next_back();
+        assert_eq!(last_chain, Some(expected), "{damaged}");
+    }
 }

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use appliance_dataplane::nft::{Kernel, Nft};
 use appliance_dataplane::saved_ruleset::{self, PREVIOUS_FILE, RULESET_FILE, Restored};
 use appliance_dataplane::{Options, filtered_endpoints, reconciler};
 
@@ -118,6 +119,35 @@ fn changes_are_undone_before_the_store_is_known() {
                 task.abort();
                 let _ = task.await;
             }
+        });
+    });
+}
+
+#[test]
+fn repair_before_the_store_is_known_lifts_no_block_of_a_long_list() {
+    inside(|namespace, runtime| {
+        runtime.block_on(async {
+            let state = tempfile::tempdir().expect("a directory");
+            let nets = Vec::from_iter(
+                (0..12_000).map(|number| format!("48.{}.{}.1/32", number / 256, number % 256)),
+            );
+            let list = format!(
+                "{{apiVersion: projectcalico.org/v3, kind: GlobalNetworkSet, \
+                 metadata: {{name: far, labels: {{appliance/block: 'true'}}}}, spec: {{nets: [{}]}}}}",
+                nets.join(", ")
+            );
+            Running::enforcing(&list, Some(state.path())).await.stop().await;
+            namespace.nft(&format!("add chain inet {TABLE} foreign"));
+
+            let mut kernel = Kernel::open(NFT.as_ref(), TABLE);
+            let before = kernel.generation().expect("a generation");
+            let mut running = Running::start(Some(state.path()));
+            running.wait_report(|report| report.drift.repairs == 1).await;
+
+            let commits =
+                kernel.generation().expect("a generation").zip(before).map(|(after, before)| after - before);
+            assert_eq!(commits, Some(1), "between two commits, packets would meet an incomplete list");
+            running.stop().await;
         });
     });
 }

@@ -114,6 +114,31 @@ fn rule_is_appended_beside_a_long_list_and_holds_after_a_reboot() {
 }
 
 #[test]
+fn damaged_script_with_a_long_list_does_not_bring_older_rules_back() {
+    let mut testbed = Testbed::new();
+    protect(&testbed);
+    let block = ["block", "-f", "-", "--list", "far", "--wait"];
+    let _ = testbed.node.ctl_with(&block, &list_with(Ipv4Addr::new(192, 0, 2, 1))).success();
+
+    let mut script = saved_script(&testbed);
+    for command in ["allow 8060/tcp", "allow --remove 8055/tcp", "allow 8057/tcp"] {
+        change(&testbed.node, command);
+        script = saved_script(&testbed);
+    }
+    testbed.node.stop();
+
+    // The damage is in the list, or in the first appended change.
+    let file = testbed.node.data_dir().join("dataplane/ruleset.nft");
+    for damaged in [script.replace("48.0.2.0/24", "48.0.3.0/24"), script.replace("8060", "8061")] {
+        fs::write(&file, damaged).expect("a damaged file");
+        assert_eq!(testbed.h1.namespace.shell("nft flush ruleset"), "");
+
+        assert!(boot(&testbed.h1.namespace, &testbed.node.data_dir()));
+        assert!(testbed.reaches(8057) && !testbed.reaches(8055));
+    }
+}
+
+#[test]
 fn member_that_is_deleted_from_a_long_list_returns() {
     let mut testbed = Testbed::new();
     protect(&testbed);

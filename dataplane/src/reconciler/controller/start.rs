@@ -16,7 +16,7 @@ use std::io;
 
 use tracing::warn;
 
-use crate::nft::actual::{Actual, Difference};
+use crate::nft::actual::Actual;
 use crate::nft::summary::TableSummary;
 use crate::nft::{NftError, script};
 use crate::reconciler::controller::calculation::Calculation;
@@ -174,14 +174,9 @@ impl Step<'_> {
         }
     }
 
-    /// Whether the boot has not loaded all of the table, or another process is known to have changed it while the node was stopped.
+    /// Whether another process is known to have changed the table while the node was stopped.
     fn finds_earlier_drift(&mut self, saved: &SavedScripts, table: Option<&Actual>) -> bool {
         let (Some(newest), Some(table)) = (saved.scripts.first(), table) else { return false };
-        if missing_lists::are_missing(table) {
-            self.drift.add(vec![Difference("its long lists were not loaded".to_owned())]);
-            return true;
-        }
-
         let expected = summary_of_script(&newest.text);
         let listed = summary_of_table(table);
 
@@ -199,6 +194,11 @@ impl Step<'_> {
 
     /// Loads the script again if another process has changed the table between the load and the listing.
     fn on_loaded(&mut self, mut loading: Loading, table: Option<Actual>, by: Option<ChangedBy>) -> Start {
+        // The drift stays, so the next regular audit tries again.
+        if table.as_ref().is_some_and(missing_lists::are_missing) {
+            return self.keep();
+        }
+
         // Without another process, any differences are only in the notation of the listing.
         if let (Some(changed_by), Some(text)) = (by, loading.texts.front()) {
             let found = table.map(|table| summary_of_script(text).differences(&summary_of_table(&table)));

@@ -187,7 +187,7 @@ async fn report_says_that_lists_are_missing_until_they_are_loaded() {
     };
     let first_step = [
         refill(SET, SetKind::Addresses(Family::V4), Elements::new()),
-        refill(missing_lists::SWITCH, SetKind::Families, trial_rules::all_packets()),
+        refill(missing_lists::MARKER, SetKind::Families, trial_rules::all_packets()),
     ];
     fake.with(|fake| fake.commit_foreign(&first_step, "nft (pid 7)", "added the table"));
     fake.with(FakeNft::drain);

@@ -18,7 +18,7 @@ use crate::netns::{NFT, inside};
 use crate::rng::{Rng, seed};
 use crate::rulesets::TABLE;
 
-const SWITCH: &str = "lists_missing";
+const MARKER: &str = "lists_missing";
 
 /// Each fifth seed of `random_case` has shared sets.
 fn seeds(count: u64) -> impl Iterator<Item = u64> {
@@ -51,7 +51,7 @@ fn missing_members_of_lists_let_no_further_packet_pass() {
 /// The same table while each shared set has none or about half of its members. `None` if it has no such set.
 fn while_loading(rng: &mut Rng, complete: &Ruleset) -> Option<Ruleset> {
     let mut partial = complete.clone();
-    partial.sets.get_mut(SWITCH)?.elements = Family::ALL.map(Element::Family).into_iter().collect();
+    partial.sets.get_mut(MARKER)?.elements = Family::ALL.map(Element::Family).into_iter().collect();
 
     for (_, set) in
         partial.sets.iter_mut().filter(|(name, _)| name.starts_with("l4") || name.starts_with("l6"))
@@ -135,7 +135,7 @@ fn with_blocks(mut ruleset: Ruleset, round: u32) -> Ruleset {
             Set::new(SetKind::Addresses(Family::V4), members(2 * round, 32)),
         ),
         ("blocked4_list_of_nets".to_owned(), Set::new(SetKind::Nets(Family::V4), members(0, 24))),
-        (SWITCH.to_owned(), Set::new(SetKind::Families, Default::default())),
+        (MARKER.to_owned(), Set::new(SetKind::Families, Default::default())),
     ]);
     ruleset
 }

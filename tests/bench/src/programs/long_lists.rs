@@ -30,10 +30,11 @@ const RULES: u16 = 10;
 /// Longer than the delay after which the node saves its ruleset.
 const RULE_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Records the peak memory of each run of nft.
+/// Records the peak memory of each run of nft that loads a script.
 const MEASURED_NFT: &str = r#"#!/bin/sh
 folder=$(dirname "$0")
 PATH=${PATH#"$folder":}
+[ "$1" = -f ] || exec nft "$@"
 exec time -f %M -a -o "$folder/kilobytes" nft "$@"
 "#;
 
