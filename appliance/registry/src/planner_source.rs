@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use appliance_analysis::evaluator::Changes;
 use appliance_cluster::records::{
@@ -28,6 +29,7 @@ use crate::bans::Bans;
 use crate::bans::records::{net_in_key, of_addresses};
 use crate::error::{ApiError, expired};
 use crate::history::ListError;
+use crate::policy_cache::prepared::CachedPolicy;
 use crate::registry::Registry;
 use crate::selection::Selection;
 use crate::stored::prefix;
@@ -37,6 +39,8 @@ use crate::{spared, stored};
 pub(crate) struct StoreSource<'a> {
     reader: &'a Reader,
     bans: &'a Bans,
+    /// The policy that an earlier request has prepared, which can be of an older revision.
+    prepared: Option<Arc<CachedPolicy>>,
     /// The revision before the first read.
     pub(crate) revision: Revision,
     /// The revision of the record of the open trial. Zero without a trial.
@@ -59,6 +63,7 @@ impl StoreSource<'_> {
         Ok(StoreSource {
             reader,
             bans: registry.bans(),
+            prepared: registry.kept_policy(),
             revision,
             trial_revision,
             local: Vec::new(),
@@ -99,6 +104,16 @@ impl Source for StoreSource<'_> {
             .filter_map(|record| decode(record).ok())
             .chain(self.local.iter().filter(is_selected).cloned())
             .collect())
+    }
+
+    fn decoded(&self, kind: Kind) -> Option<Vec<&AnyResource>> {
+        let prepared = self.prepared.as_ref()?;
+        // The prepared policy has the objects of these kinds as they are stored, and no others.
+        let is_of_hosts = matches!(kind, Kind::Node | Kind::HostEndpoint | Kind::FelixConfiguration);
+        let is_usable = is_of_hosts && prepared.has_current(self.reader, kind);
+
+        let local = self.local.iter().filter(|local| local.kind() == kind);
+        is_usable.then(|| prepared.policy.of_kind(kind).chain(local).collect())
     }
 
     fn bans(&self, is_wanted: &dyn Fn(&IpNet) -> bool, limit: usize) -> Result<Vec<AnyResource>, PlanError> {
@@ -278,4 +293,70 @@ pub fn export_own_copy(registry: &Registry, facts: &Facts) -> Result<CommandStat
     let status = Request::Export.plan(&source, facts)?.status(false);
 
     Ok(CommandStatus { revision: source.revision.0, ..status })
+}
+
+#[cfg(test)]
+mod tests {
+    use appliance_planner::request::Defaults;
+    use appliance_resources::expiry::Time;
+    use appliance_storage::{Author, Op};
+    use serde_json::json;
+
+    use super::*;
+    use crate::testing::TestRegistry;
+
+    async fn with_protected(hosts: &[&str]) -> TestRegistry {
+        let node = TestRegistry::start_upgraded().await;
+        for host in hosts {
+            node.put("Node", host, json!({})).await;
+            node.put("FelixConfiguration", &format!("node.{host}"), json!({})).await;
+            node.put_object(AnyResource::from(protection::endpoint(host, Labels::new())).to_value()).await;
+        }
+        node
+    }
+
+    /// Plans a `deny` for all hosts. Returns its warnings, and the number of objects that it has decoded.
+    fn plan_deny(node: &TestRegistry) -> (Vec<String>, usize) {
+        let now = Time(1_800_000_000);
+        let spec = serde_json::from_value(json!({"deny": {"ports": ["80/tcp"], "to": ["all"]}})).unwrap();
+        let request = Request::parse(&spec, Defaults { host: None, now }).unwrap();
+
+        let before = stored::DECODED.get();
+        let plan = request.plan(&StoreSource::new(&node.registry).unwrap(), &Facts::at(now)).unwrap();
+        let warnings =
+            plan.status(false).warnings.iter().map(|warning| warning.message.to_string()).collect();
+        (warnings, stored::DECODED.get() - before)
+    }
+
+    #[tokio::test]
+    async fn command_decodes_no_host_that_the_prepared_policy_has() {
+        let mut decoded = Vec::new();
+        for hosts in [&["h1"][..], &["h1", "h2", "h3"]] {
+            let node = with_protected(hosts).await;
+            node.registry.policy().await.unwrap();
+            node.put("GlobalNetworkPolicy", "later", json!({})).await;
+
+            decoded.push(plan_deny(&node).1);
+        }
+        assert_eq!(decoded[0], decoded[1]);
+    }
+
+    #[tokio::test]
+    async fn command_sees_the_hosts_that_have_changed_since_the_policy_was_prepared() {
+        let node = with_protected(&["h1", "h2"]).await;
+        node.registry.policy().await.unwrap();
+        assert_eq!(plan_deny(&node).0, [""; 0]);
+
+        node.put("Node", "h3", json!({})).await;
+        node.put("FelixConfiguration", "node.h1", json!({"ipv6Support": false})).await;
+        let unprotect = Op::Delete { key: protection::endpoint_key("h2").path().into() };
+        node.cluster.records.txn(Author::default(), Vec::new(), vec![unprotect]).await.unwrap();
+
+        let (warnings, _) = plan_deny(&node);
+        assert!(warnings[0].starts_with("h2, h3 are not protected"), "{warnings:?}");
+        assert!(warnings[1].starts_with("h1 is open for IPv6"), "{warnings:?}");
+
+        node.registry.policy().await.unwrap();
+        assert_eq!(plan_deny(&node).0, warnings);
+    }
 }

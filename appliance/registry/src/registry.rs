@@ -94,6 +94,11 @@ impl Registry {
         self.policy.current(&self.reader).await
     }
 
+    /// The policy that [`Registry::policy`] has returned last, if it is still in memory.
+    pub(crate) fn kept_policy(&self) -> Option<Arc<CachedPolicy>> {
+        self.policy.kept()
+    }
+
     /// The policy for one calculation, after which its memory is released. The call blocks.
     pub fn temporary_policy(&self) -> Result<CachedPolicy, Fatal> {
         self.policy.temporary(&self.reader)

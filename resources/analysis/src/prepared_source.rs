@@ -26,6 +26,10 @@ impl Source for PreparedSource<'_> {
         Ok(selected.map(without_list_content).collect())
     }
 
+    fn decoded(&self, kind: Kind) -> Option<Vec<&AnyResource>> {
+        Some(self.0.of_kind(kind).collect())
+    }
+
     fn bans(&self, _: &dyn Fn(&IpNet) -> bool, _: usize) -> Result<Vec<AnyResource>, PlanError> {
         Ok(Vec::new())
     }

@@ -1,7 +1,8 @@
 //! The [`Fleet`]: all hosts of the cluster with their endpoints and settings, as they will be once a plan is stored. The changes of the
 //! open trial are included.
 //!
-//! Commands use it for their warnings, for example that a new rule has no effect because its host is not protected.
+//! Commands use it for their warnings, for example that a new rule has no effect because its host is not protected. Each `allow` reads all
+//! hosts, so that must be cheap: it decodes no object that the source can lend, and merges the settings once for all hosts that are alike.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,14 +11,14 @@ use appliance_resources::compact::CollectMap;
 use appliance_resources::expiry::Time;
 use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
 use appliance_resources::network::HostNetwork;
-use appliance_resources::node_configuration::for_node;
-use appliance_resources::protection::{self, SSH_PORT, Ssh};
+use appliance_resources::node_configuration::{for_node, is_specific};
+use appliance_resources::protection::{self, SSH_PORT, Scope, Ssh};
 use appliance_resources::{
-    AnyResource, FelixConfigurationSpec, HostEndpoint, Kind, Labels, Message, ResourceKey,
+    AnyResource, FelixConfiguration, FelixConfigurationSpec, HostEndpoint, Kind, Labels, Message, ProtoPort,
 };
 
 use crate::plan::{ObjectPlan, Operation};
-use crate::source::{PlanError, Source, as_configuration, as_endpoint, in_force};
+use crate::source::{PlanError, Source, as_configuration, as_endpoint};
 use crate::text::{NAMED_MAX, command, first_names};
 
 /// What is known about the SSH server of a host.
@@ -42,53 +43,86 @@ pub(crate) struct Fleet<'a> {
     pub(crate) hosts: Vec<Host>,
 }
 
-/// An endpoint with the settings of its host.
+/// What the warnings need to know about an endpoint and its host. An open host has the endpoint that `protect` would write.
 pub(crate) struct Host {
     /// The name of the node.
     pub(crate) name: String,
-    /// If the host is open, the endpoint that `protect` would write.
-    pub(crate) endpoint: HostEndpoint,
+    /// The name of the endpoint.
+    pub(crate) endpoint: String,
+    labels: Labels,
+    pub(crate) scope: Option<Scope>,
+    is_of_protect: bool,
+    is_observed: bool,
     /// Whether the host is not protected.
     pub(crate) is_open: bool,
     /// Whether `appliance disarm` has opened the host for a time that is not over.
     pub(crate) is_disarmed: bool,
     pub(crate) ssh: Ssh,
-    /// The merged FelixConfigurations of the host.
-    pub(crate) settings: FelixConfigurationSpec,
+    pub(crate) settings: Settings,
 }
+
+/// Some settings from the merged FelixConfigurations of a host.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Settings {
+    pub(crate) interface_prefix: String,
+    pub(crate) failsafe_inbound: Vec<ProtoPort>,
+    lacks_ipv6: bool,
+}
+
+/// The FelixConfigurations that are not for a single node. A merge is expensive, and most hosts have the same ones.
+struct SharedConfigurations<'a> {
+    all: Vec<&'a FelixConfiguration>,
+    /// The merges so far, each with the objects of `all` that select its hosts.
+    merged: Vec<(Vec<bool>, FelixConfigurationSpec)>,
+}
+
+/// The objects of one kind, by name.
+type Named<'a> = BTreeMap<&'a str, &'a AnyResource>;
 
 impl<'a> Fleet<'a> {
     pub(crate) fn read(source: &'a dyn Source, plan: &ObjectPlan, now: Time) -> Result<Fleet<'a>, PlanError> {
-        let nodes = after(source, plan, Kind::Node)?;
-        let endpoints = after(source, plan, Kind::HostEndpoint)?;
-        let configurations = after(source, plan, Kind::FelixConfiguration)?;
+        let [mut listed_nodes, mut listed_endpoints, mut listed_configurations] = Default::default();
+        let nodes = after(source, plan, Kind::Node, &mut listed_nodes)?;
+        let endpoints = after(source, plan, Kind::HostEndpoint, &mut listed_endpoints)?;
+        let configurations = after(source, plan, Kind::FelixConfiguration, &mut listed_configurations)?;
         let disarmed = disarmed(source, now)?;
 
-        let shared = configurations.values().filter_map(as_configuration);
-        let shared: Vec<_> = shared.filter(|one| !one.metadata.name.starts_with(NODE_PREFIX)).collect();
-        let host = |endpoint: HostEndpoint, is_open| {
-            let name = endpoint.spec.node.clone();
-            let node = nodes.get(&ResourceKey::global(Kind::Node, &name));
-            let labels = node.map(|node| node.meta().labels.clone()).unwrap_or_default();
-            let own = configurations.get(&protection::configuration_key(&name)).and_then(as_configuration);
+        let no_labels = Labels::new();
+        let mut shared = SharedConfigurations::among(&configurations);
+        let mut host = |endpoint: &HostEndpoint, is_open| {
+            let name = &endpoint.spec.node;
+            let node_labels = nodes.get(name.as_str()).map_or(&no_labels, |node| &node.meta().labels);
+            let own = configurations.get(protection::configuration_key(name).name.as_str());
+            let own = own.copied().and_then(as_configuration);
+
             let mut ssh = own.map(Ssh::of).unwrap_or_default();
             if ssh.ports.is_empty() {
                 ssh.ports.insert(SSH_PORT);
             }
-            let settings = for_node(&name, &labels, shared.iter().copied().chain(own)).spec;
-            Host { is_disarmed: disarmed.contains(&name), name, endpoint, is_open, ssh, settings }
+
+            Host {
+                name: name.clone(),
+                endpoint: endpoint.metadata.name.clone(),
+                labels: endpoint.metadata.labels.clone(),
+                scope: Scope::of(endpoint),
+                is_of_protect: protection::is_own_endpoint(endpoint),
+                is_observed: endpoint.is_observed(),
+                is_open,
+                is_disarmed: disarmed.contains(name),
+                ssh,
+                settings: Settings::new(own, shared.of_node(name, node_labels)),
+            }
         };
 
-        let with_endpoint = |endpoint: &HostEndpoint| {
+        let mut hosts = Vec::with_capacity(nodes.len().max(endpoints.len()));
+        for endpoint in endpoints.values().copied().filter_map(as_endpoint) {
             let is_open = false;
-            host(endpoint.clone(), is_open)
-        };
-        let stored = endpoints.values().filter_map(as_endpoint);
-        let mut hosts = Vec::from_iter(stored.map(with_endpoint));
-        for node in nodes.values().map(AnyResource::meta) {
-            if !endpoints.contains_key(&protection::endpoint_key(&node.name)) {
+            hosts.push(host(endpoint, is_open));
+        }
+        for node in nodes.values().map(|node| node.meta()) {
+            if !endpoints.contains_key(protection::endpoint_key(&node.name).name.as_str()) {
                 let is_open = true;
-                hosts.push(host(protection::endpoint(&node.name, node.labels.clone()), is_open));
+                hosts.push(host(&protection::endpoint(&node.name, node.labels.clone()), is_open));
             }
         }
         Ok(Fleet { source, now, hosts })
@@ -96,33 +130,84 @@ impl<'a> Fleet<'a> {
 
     /// All policies after a plan. A cluster can have thousands, so a command for one rule must not read them.
     pub(crate) fn policies(&self, plan: &ObjectPlan) -> Result<Vec<AnyResource>, PlanError> {
-        Ok(after(self.source, plan, Kind::GlobalNetworkPolicy)?.into_values().collect())
+        let mut listed = Vec::new();
+        Ok(after(self.source, plan, Kind::GlobalNetworkPolicy, &mut listed)?.into_values().cloned().collect())
     }
 }
 
 impl Host {
     pub(crate) fn labels(&self) -> &Labels {
-        &self.endpoint.metadata.labels
+        &self.labels
     }
 
     /// Whether this is the endpoint of `protect`, and not one that a user has written.
     pub(crate) fn is_of_protect(&self) -> bool {
-        protection::is_own_endpoint(&self.endpoint)
+        self.is_of_protect
     }
 }
 
-/// The objects of a kind that are in force after a plan.
-fn after(
-    source: &dyn Source,
-    plan: &ObjectPlan,
+impl Settings {
+    /// As in [`for_node`], each setting of the host's own object wins, and an empty text is a missing setting.
+    fn new(own: Option<&FelixConfiguration>, shared: &FelixConfigurationSpec) -> Settings {
+        let specs = [own.map_or(shared, |own| &own.spec), shared];
+        let prefix =
+            specs.iter().find_map(|spec| spec.interface_prefix.clone().filter(|text| !text.is_empty()));
+        let failsafe_inbound = specs.iter().find_map(|spec| spec.failsafe_inbound_host_ports.clone());
+
+        Settings {
+            interface_prefix: prefix.unwrap_or_default(),
+            failsafe_inbound: failsafe_inbound.unwrap_or_default(),
+            lacks_ipv6: specs.iter().find_map(|spec| spec.ipv6_support) == Some(false),
+        }
+    }
+}
+
+impl<'a> SharedConfigurations<'a> {
+    fn among(configurations: &Named<'a>) -> SharedConfigurations<'a> {
+        let shared = configurations.iter().filter(|(name, _)| !name.starts_with(NODE_PREFIX));
+        let all = shared.filter_map(|(_, object)| as_configuration(object)).collect();
+
+        SharedConfigurations { all, merged: Vec::new() }
+    }
+
+    /// The settings of a node without an object of its own.
+    fn of_node(&mut self, node: &str, labels: &Labels) -> &FelixConfigurationSpec {
+        let selecting = Vec::from_iter(self.all.iter().map(|one| is_specific(one, node, labels)));
+
+        let known = self.merged.iter().position(|(other, _)| *other == selecting);
+        let position = known.unwrap_or_else(|| {
+            self.merged.push((selecting, for_node(node, labels, self.all.iter().copied()).spec));
+            self.merged.len() - 1
+        });
+        &self.merged[position].1
+    }
+}
+
+/// The objects of a kind that are in force after a plan. If the source cannot lend the stored ones, they are read into `listed`.
+fn after<'a>(
+    source: &'a dyn Source,
+    plan: &'a ObjectPlan,
     kind: Kind,
-) -> Result<BTreeMap<ResourceKey, AnyResource>, PlanError> {
-    let mut objects =
-        in_force(source, kind, "")?.into_iter().map(|object| (object.key(), object)).collect_map();
-    for step in plan.changes().filter(|step| step.key.kind == kind) {
-        match &step.operation {
-            Operation::Put(object) => objects.insert(step.key.clone(), object.clone()),
-            _ => objects.remove(&step.key),
+    listed: &'a mut Vec<AnyResource>,
+) -> Result<Named<'a>, PlanError> {
+    let stored = match source.decoded(kind) {
+        Some(decoded) => decoded,
+        None => {
+            *listed = source.list(kind, "")?;
+            listed.iter().collect()
+        }
+    };
+    let mut objects = stored.into_iter().map(|object| (object.meta().name.as_str(), object)).collect_map();
+
+    let tried = source.on_trial().iter().map(|(key, object)| (key, object.as_ref()));
+    let planned = plan.changes().map(|step| match &step.operation {
+        Operation::Put(object) => (&step.key, Some(object)),
+        _ => (&step.key, None),
+    });
+    for (key, object) in tried.chain(planned).filter(|(key, _)| key.kind == kind) {
+        match object {
+            Some(object) => objects.insert(&key.name, object),
+            None => objects.remove(key.name.as_str()),
         };
     }
     Ok(objects)
@@ -147,7 +232,7 @@ pub(crate) fn warn_of_gaps(hosts: &[&Host], plan: &mut ObjectPlan) {
         hosts.iter().filter(|host| !host.is_open && has_gap(host)).map(|host| &host.name).collect()
     };
 
-    let observed = names_with(|host| host.endpoint.is_observed());
+    let observed = names_with(|host| host.is_observed);
     if let Some(first) = observed.first() {
         let hosts = subject(&observed);
         let protect = command(["protect", first]);
@@ -159,7 +244,7 @@ pub(crate) fn warn_of_gaps(hosts: &[&Host], plan: &mut ObjectPlan) {
 
     warn_of_disarmed(names_with(|host| host.is_disarmed).into_iter(), plan);
 
-    let without_ipv6 = names_with(|host| host.settings.ipv6_support == Some(false));
+    let without_ipv6 = names_with(|host| host.settings.lacks_ipv6);
     if !without_ipv6.is_empty() {
         plan.warn(
             WarningReason::NotEnforced,
@@ -182,4 +267,46 @@ pub(crate) fn warn_of_disarmed<'a>(hosts: impl Iterator<Item = &'a String>, plan
 /// `web1 is`, or `web1, web2 are`.
 pub(crate) fn subject(hosts: &BTreeSet<&String>) -> String {
     format!("{} {}", first_names(hosts, NAMED_MAX), if hosts.len() == 1 { "is" } else { "are" })
+}
+
+#[cfg(test)]
+mod tests {
+    use appliance_resources::Unknown;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn configuration(name: &str, spec: &Value) -> AnyResource {
+        let kind = Kind::FelixConfiguration;
+        let object = json!({"apiVersion": kind.api_version(), "kind": kind.name(), "metadata": {"name": name}, "spec": spec});
+        AnyResource::from_value(object, Unknown::Refuse).unwrap()
+    }
+
+    #[test]
+    fn settings_are_those_of_a_whole_merge() {
+        let ssh = json!([{"protocol": "TCP", "port": 2222}]);
+        let objects = [
+            configuration("default", &json!({"interfacePrefix": "veth"})),
+            configuration(
+                "rack",
+                &json!({"nodeSelector": "has(rack)", "ipv6Support": false, "failsafeInboundHostPorts": ssh}),
+            ),
+            configuration("node.empty", &json!({"interfacePrefix": "", "failsafeInboundHostPorts": []})),
+            configuration("node.own", &json!({"interfacePrefix": "tap", "ipv6Support": true})),
+        ];
+        let named = objects.iter().map(|object| (object.meta().name.as_str(), object)).collect_map();
+        let mut shared = SharedConfigurations::among(&named);
+
+        let in_rack = Labels::from([("rack".to_owned(), "r1".to_owned())]);
+        for node in ["empty", "own", "plain"] {
+            for labels in [&Labels::new(), &in_rack] {
+                let own = named.get(format!("node.{node}").as_str()).copied().and_then(as_configuration);
+                let whole = for_node(node, labels, objects.iter().filter_map(as_configuration)).spec;
+
+                let settings = Settings::new(own, shared.of_node(node, labels));
+                assert_eq!(settings, Settings::new(None, &whole), "{node} with {labels:?}");
+            }
+        }
+        assert_eq!(shared.merged.len(), 2, "one merge for the rack, and one for the other hosts");
+    }
 }

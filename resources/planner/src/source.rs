@@ -63,6 +63,12 @@ pub trait Source {
     /// The objects of a kind that match a label selector of Kubernetes. An empty one matches all. Bans can be missing.
     fn list(&self, kind: Kind, labels: &str) -> Result<Vec<AnyResource>, PlanError>;
 
+    /// All objects of a kind, if the source has them decoded already. Unlike those of [`Source::list`], they serve only for warnings: they
+    /// can lack their `resourceVersion`, and a HostEndpoint can have the addresses that its host reports.
+    fn decoded(&self, _kind: Kind) -> Option<Vec<&AnyResource>> {
+        None
+    }
+
     /// The bans that have an address. A source can find them without a search through all.
     fn bans_of(&self, address: IpAddr) -> Result<Vec<AnyResource>, PlanError> {
         self.bans(&|net| net.contains(&address), usize::MAX)

@@ -93,6 +93,11 @@ impl PolicyCache {
         Ok(cached)
     }
 
+    /// The complete policy of the last request, whatever its revision is.
+    pub(crate) fn kept(&self) -> Option<Arc<CachedPolicy>> {
+        self.copies().complete.upgrade()
+    }
+
     /// The complete policy at the current revision, which the cache does not keep. The call blocks.
     pub(crate) fn temporary(&self, reader: &Reader) -> Result<CachedPolicy, Fatal> {
         let base = self.copies().largest();

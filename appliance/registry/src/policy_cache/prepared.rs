@@ -78,6 +78,16 @@ impl CachedPolicy {
         self.restores != reader.restores()
     }
 
+    /// Whether the store still has the same objects of a kind as this copy. If the recent events do not show that, the result is false.
+    pub(crate) fn has_current(&self, reader: &Reader, kind: Kind) -> bool {
+        let Some((_, events)) = reader.recent_events(self.revision) else { return false };
+        let prefix = stored::prefix(kind);
+
+        self.is_complete
+            && !self.is_before_restore(reader)
+            && !events.iter().any(|event| event.key.starts_with(&prefix))
+    }
+
     /// Calculates the current state from this one and the recent events of the store, which is faster than a list of all objects. `None` if
     /// that is not possible, or if a record about the hosts has changed.
     fn with_recent_events(&self, reader: &Reader) -> Option<CachedPolicy> {

@@ -17,7 +17,7 @@ use appliance_resources::host::other_firewalls::LIBVIRT;
 use appliance_resources::nat::{Nat, NatAction, PortForward};
 use appliance_resources::network::{CLOSE_FORWARDING_FIRST, HostNetwork, IPV6_FORWARDING};
 use appliance_resources::packet::TCP;
-use appliance_resources::protection::{SSH_PORT, Scope};
+use appliance_resources::protection::SSH_PORT;
 use appliance_resources::rule::interface;
 use appliance_resources::{Kind, Message, Selector};
 
@@ -79,7 +79,7 @@ pub(super) fn compare(
         let own = facts.own_host.as_deref().filter(|own| own.name == host.name);
         let network = facts.network_of(&host.name, fleet.source)?;
         let closes_forwarding =
-            Scope::of(&host.endpoint).is_some_and(|scope| scope.closes_forwarding) && !host.is_open;
+            host.scope.as_ref().is_some_and(|scope| scope.closes_forwarding) && !host.is_open;
 
         // The facts about this node's own host have its sockets. For another host, only its reply to the search for SSH is known.
         let search = facts.forwarding_hosts.get(&host.name);
@@ -175,10 +175,7 @@ fn ssh_ports(host: &Host, facts: &Facts) -> BTreeSet<u16> {
 fn warn_of_policy(host: &Host, fleet: &Fleet<'_>, plan: &mut ObjectPlan) {
     let name = &host.name;
     let in_yaml = fleet.hosts.iter().filter(|other| other.name == *name && !other.is_of_protect());
-    let in_yaml = first_names(
-        in_yaml.map(|other| format!("HostEndpoint({})", other.endpoint.metadata.name)),
-        NAMED_MAX,
-    );
+    let in_yaml = first_names(in_yaml.map(|other| format!("HostEndpoint({})", other.endpoint)), NAMED_MAX);
     if !in_yaml.is_empty() {
         let message =
             format!("the policies in YAML must allow these connections at the interface of {in_yaml}");

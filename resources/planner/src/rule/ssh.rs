@@ -147,6 +147,6 @@ fn is_open_to_all(host: &Host, port: u16) -> bool {
     }
     let is_for_all =
         |open: &ProtoPort| open.net.as_deref().and_then(parse_net).is_none_or(|net| net.prefix_len() == 0);
-    let mut failsafes = host.settings.failsafe_inbound_host_ports.iter().flatten();
+    let mut failsafes = host.settings.failsafe_inbound.iter();
     failsafes.any(|open| open.port == port && open.interface.is_none() && is_for_all(open))
 }

@@ -327,11 +327,11 @@ impl<'a> Check<'a> {
         let enforcing = || self.hosts.iter().filter(|host| !host.is_open);
         let protected: BTreeSet<&String> =
             enforcing().filter(|host| host.is_of_protect()).map(|host| &host.name).collect();
-        let selected: BTreeSet<&String> = enforcing().map(|host| &host.endpoint.metadata.name).collect();
+        let selected: BTreeSet<&String> = enforcing().map(|host| &host.endpoint).collect();
 
         // `fleet.hosts` has an entry for each endpoint, so this finds the endpoints of those hosts that the rule does not select.
         let others = self.fleet.hosts.iter().filter(|host| protected.contains(&host.name));
-        let others = others.map(|host| &host.endpoint.metadata.name).filter(|name| !selected.contains(name));
+        let others = others.map(|host| &host.endpoint).filter(|name| !selected.contains(name));
         let others = first_names(others.map(|name| format!("HostEndpoint({name})")), NAMED_MAX);
         if !others.is_empty() {
             plan.warn(

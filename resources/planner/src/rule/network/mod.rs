@@ -82,9 +82,8 @@ impl<'a> NetworkCheck<'a> {
                 check.knows_all = false;
                 continue;
             };
-            let scope = Scope::of(&host.endpoint);
-            let prefixes =
-                host.settings.interface_prefix.as_deref().filter(|_| !host.is_open).unwrap_or_default();
+            let scope = host.scope.clone();
+            let prefixes = if host.is_open { "" } else { &host.settings.interface_prefix };
             check.hosts.push(Host { name: &host.name, network, scope, prefixes, listening });
         }
         Ok(check)
