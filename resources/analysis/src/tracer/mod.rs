@@ -72,7 +72,7 @@ pub struct PreparedPolicy {
     /// The objects, and the preparation that all hosts share.
     policy: ClusterPolicy,
     /// Which host and which interface has each address.
-    topology: Topology,
+    topology: Arc<Topology>,
     /// The evaluator of each host, which is created when it is first needed.
     evaluators: BTreeMap<String, OnceLock<Evaluator>>,
     link_local_hosts: OnceLock<Arc<LinkLocalHosts>>,
@@ -92,6 +92,16 @@ impl PreparedPolicy {
 
     /// The same cluster after a change. This is faster than [`PreparedPolicy::new`], because the other objects stay prepared.
     pub fn with_changes(&self, changes: Changes) -> PreparedPolicy {
+        // Most changes are rules, which move no address and change no NAT.
+        let has_only_policies =
+            changes.keys().all(|key| matches!(key.kind, Kind::GlobalNetworkPolicy | Kind::NetworkPolicy));
+        if has_only_policies {
+            return PreparedPolicy::with_topology(
+                Arc::clone(&self.topology),
+                self.policy.with_changes(changes),
+            );
+        }
+
         self.changed(&self.topology, changes)
     }
 
@@ -144,6 +154,10 @@ impl PreparedPolicy {
         let mut topology = hosts.with_objects(&policy.objects);
         topology.add_own_nat(&policy);
 
+        PreparedPolicy::with_topology(Arc::new(topology), policy)
+    }
+
+    fn with_topology(topology: Arc<Topology>, policy: ClusterPolicy) -> PreparedPolicy {
         let evaluators = topology.nodes().map(|node| (node.to_owned(), OnceLock::new())).collect();
         PreparedPolicy { policy, topology, evaluators, link_local_hosts: OnceLock::new() }
     }

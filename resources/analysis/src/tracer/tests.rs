@@ -454,3 +454,22 @@ fn number_of_combinations_is_limited() {
         h2 is no member of the cluster, so it does not enforce this",
     );
 }
+
+#[test]
+fn only_a_change_of_policies_keeps_the_topology() {
+    let stored = policy(HOSTS);
+    let keeps_topology = |text: &str| {
+        let changes = objects(text).into_iter().map(|object| (object.key(), Some(object))).collect_map();
+        Arc::ptr_eq(&stored.topology, &stored.with_changes(changes).topology)
+    };
+
+    let rule = "GlobalNetworkPolicy | name: new | order: 1";
+    assert!(keeps_topology(rule));
+    for other in [
+        "HostEndpoint | name: host1-eth0 | node: host1, interfaceName: eth0, expectedIPs: [10.0.0.9]",
+        "NatPolicy | name: web | selector: all(), portForward: {port: 80, toPort: 81}",
+        "FelixConfiguration | name: default | failsafeInboundHostPorts: []",
+    ] {
+        assert!(!keeps_topology(&format!("{rule}\n{other}")), "{other}");
+    }
+}
