@@ -36,7 +36,7 @@ type FocusOf<'a> = &'a dyn Fn(&[State<'_>], &Inventory) -> Option<Focus>;
 /// A host that has not been searched yet.
 struct Pending<'a> {
     name: &'a str,
-    /// A summary of its policy in each state, which is equal for hosts with the same policy.
+    /// Summaries of its policy in all states, which are equal for hosts with the same policy.
     outlines: Vec<HostOutline<'a>>,
     facts: Facts<'a>,
     addresses: Vec<IpAddr>,
@@ -138,7 +138,7 @@ impl<'a> ClusterSearch<'a> {
     }
 
     fn pending(&self, hosts: &[&'a str]) -> Vec<Pending<'a>> {
-        let mut pending = Vec::new();
+        let mut pending = Vec::with_capacity(hosts.len());
         for name in hosts.iter().copied() {
             let inventory = self.inventories.get(name);
             let network = Inventory::known_network(self.states, name, inventory);
@@ -158,8 +158,9 @@ impl<'a> ClusterSearch<'a> {
             pending.push(Pending { name, outlines: Vec::new(), facts, addresses, routes, programs });
         }
 
-        for state in self.states {
-            for (host, (outline, addresses)) in pending.iter_mut().zip(state.outlines(hosts)) {
+        for states in self.states.chunk_by(|one, next| one.has_same_hosts(next)) {
+            let outlines = states[0].outlines(hosts, &states[1..]);
+            for (host, (outline, addresses)) in pending.iter_mut().zip(outlines) {
                 host.outlines.push(outline);
                 host.addresses.extend(addresses);
             }

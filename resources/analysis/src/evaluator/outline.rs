@@ -38,10 +38,13 @@ enum EndpointOutline<'a> {
 }
 
 impl ClusterPolicy {
-    /// The outline of each of these hosts.
-    pub(crate) fn outlines(&self, hosts: &[&str]) -> Vec<PolicyOutline<'_>> {
+    /// The outline of each of these hosts. It also holds for the `others`, which must differ from this state only in their policies.
+    pub(crate) fn outlines(&self, hosts: &[&str], others: &[&ClusterPolicy]) -> Vec<PolicyOutline<'_>> {
         let objects = &self.objects;
-        let selectors = Vec::from_iter(self.with_distinct_selectors());
+        let mut selectors = Vec::from_iter(self.with_distinct_selectors());
+        for other in others {
+            selectors.extend(other.with_distinct_selectors());
+        }
         let selects_nodes = objects.configurations().any(|found| found.spec.node_selector.is_some());
 
         let mut endpoints = hosts.iter().map(|host| (*host, Vec::new())).collect_map();

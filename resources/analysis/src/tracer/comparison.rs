@@ -7,6 +7,7 @@ use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use appliance_resources::compact::CollectMap;
 use appliance_resources::host::nat::NatRule;
@@ -48,10 +49,22 @@ pub(crate) struct HostOutline<'t> {
 }
 
 impl PreparedPolicy {
-    /// The outline and the addresses of each of these hosts.
-    pub(crate) fn outlines(&self, hosts: &[&str]) -> Vec<(HostOutline<'_>, Vec<IpAddr>)> {
-        let mut outlines = Vec::new();
-        for (node, policy) in hosts.iter().zip(self.policy.outlines(hosts)) {
+    /// Whether the two states are known to differ only in their policies. No other change keeps the topology.
+    pub(crate) fn has_same_hosts(&self, other: &PreparedPolicy) -> bool {
+        Arc::ptr_eq(&self.topology, &other.topology)
+    }
+
+    /// The outline and the addresses of each of these hosts. They also hold for the `others`, which must have
+    /// [the same hosts](PreparedPolicy::has_same_hosts).
+    pub(crate) fn outlines(
+        &self,
+        hosts: &[&str],
+        others: &[&PreparedPolicy],
+    ) -> Vec<(HostOutline<'_>, Vec<IpAddr>)> {
+        let others = Vec::from_iter(others.iter().map(|other| &other.policy));
+
+        let mut outlines = Vec::with_capacity(hosts.len());
+        for (node, policy) in hosts.iter().zip(self.policy.outlines(hosts, &others)) {
             let host = self.topology.host(node);
             let addresses = host.interfaces.values().flatten().copied().collect();
             let interfaces = host.interfaces.into_iter().map(|(name, addresses)| {

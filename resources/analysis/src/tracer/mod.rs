@@ -92,7 +92,7 @@ impl PreparedPolicy {
 
     /// The same cluster after a change. This is faster than [`PreparedPolicy::new`], because the other objects stay prepared.
     pub fn with_changes(&self, changes: Changes) -> PreparedPolicy {
-        // Most changes are rules, which move no address and change no NAT.
+        // Most changes are rules, which move no address and change no NAT. `has_same_hosts` relies on this list of kinds.
         let has_only_policies =
             changes.keys().all(|key| matches!(key.kind, Kind::GlobalNetworkPolicy | Kind::NetworkPolicy));
         if has_only_policies {

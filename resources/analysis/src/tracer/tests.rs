@@ -460,7 +460,7 @@ fn only_a_change_of_policies_keeps_the_topology() {
     let stored = policy(HOSTS);
     let keeps_topology = |text: &str| {
         let changes = objects(text).into_iter().map(|object| (object.key(), Some(object))).collect_map();
-        Arc::ptr_eq(&stored.topology, &stored.with_changes(changes).topology)
+        stored.has_same_hosts(&stored.with_changes(changes))
     };
 
     let rule = "GlobalNetworkPolicy | name: new | order: 1";
@@ -468,8 +468,28 @@ fn only_a_change_of_policies_keeps_the_topology() {
     for other in [
         "HostEndpoint | name: host1-eth0 | node: host1, interfaceName: eth0, expectedIPs: [10.0.0.9]",
         "NatPolicy | name: web | selector: all(), portForward: {port: 80, toPort: 81}",
+        "GlobalNetworkSet | name: blocked | nets: [192.0.2.0/24]",
+        "Profile | name: web | labelsToApply: {role: web}",
         "FelixConfiguration | name: default | failsafeInboundHostPorts: []",
     ] {
         assert!(!keeps_topology(&format!("{rule}\n{other}")), "{other}");
     }
+}
+
+#[test]
+fn outline_for_several_states_has_the_selectors_of_each() {
+    let before = policy(
+        "HostEndpoint | name: a, labels: {rack: a} | node: host1, interfaceName: eth0, expectedIPs: [10.0.0.1]
+         HostEndpoint | name: b, labels: {rack: b} | node: host2, interfaceName: eth0, expectedIPs: [10.0.0.2]",
+    );
+    let rule = objects("GlobalNetworkPolicy | name: new | selector: rack == 'a'").remove(0);
+    let after = before.with_changes([(rule.key(), Some(rule))].into());
+    let are_alike = |state: &PreparedPolicy, others: &[&PreparedPolicy]| {
+        let outlines = state.outlines(&["host1", "host2"], others);
+        outlines[0].0 == outlines[1].0
+    };
+
+    assert!(are_alike(&before, &[]));
+    assert!(!are_alike(&before, &[&after]));
+    assert!(!are_alike(&after, &[&before]));
 }
