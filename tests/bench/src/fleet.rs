@@ -151,6 +151,19 @@ impl Fleet {
         Usage { cpu: process::cpu(pid), received, sent }
     }
 
+    /// The revision of the store and the term of Raft, as the first node reports them.
+    ///
+    /// # Panics
+    /// If the node does not respond.
+    #[must_use]
+    pub fn revision_and_term(&self) -> (f64, f64) {
+        let api = Api::new(self.nodes[0].socket());
+        let metric =
+            |name| eventually(name, || api.metric(name).ok().flatten(), Option::is_some).unwrap_or_default();
+
+        (metric("appliance_store_revision"), metric("appliance_raft_term"))
+    }
+
     /// Gives all threads of a node the highest priority. New threads inherit it.
     ///
     /// # Panics

@@ -6,22 +6,37 @@
 //!
 //! `--prefer-group` gives the Raft group a higher priority, as if it had machines of its own. That shows which elections come only from
 //! the shared cores.
+//!
+//! The last part compares `protect --all` on all hosts with that on a tenth of them, beside release 0.6.0 or the binary of
+//! `--baseline PATH`. `--growth` runs only this part. With `--no-report-addresses`, the command makes a single revision, which shows what
+//! the revisions of the hosts cost.
 
 use std::collections::BTreeMap;
 use std::net::UdpSocket;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use appliance_bench::fleet::{Fleet, JOINS_MAX, Roles, Usage};
-use appliance_bench::targets::{self, median, print_heading, print_row};
+use appliance_bench::targets::{self, median, print_heading, print_ratio, print_row};
 use appliance_tests::api::Api;
 use appliance_tests::node::Node;
+use appliance_tests::prerequisites;
 use appliance_tests::sets::{self, SETS};
 use serde_json::{Value, json};
 
 /// The default number of hosts.
 const NODES: u16 = 250;
+
+/// The optimised binary of 0.6.0.
+const BASELINE: &str = "baselines/872bb7fb/appliance";
+
+/// Upper limit for the time of `protect --all` with ten times the hosts.
+const PROTECT_GROWTH_MAX: f64 = 12.0;
+
+/// The hosts save their rulesets within this time after a change, which can starve the voters too.
+const SAVE_TIME: Duration = Duration::from_secs(10);
 
 /// The store counts as idle after this time without a new revision.
 const QUIET: Duration = Duration::from_secs(3);
@@ -59,6 +74,15 @@ struct Received {
     at: Instant,
 }
 
+/// What one `protect --all --wait` has cost.
+struct Protection {
+    seconds: f64,
+    /// The average CPU time of a node until the command has ended.
+    host_milliseconds: f64,
+    revisions: f64,
+    elections: f64,
+}
+
 struct Options {
     nodes: u16,
     enforces: bool,
@@ -66,7 +90,10 @@ struct Options {
     /// The nodes that join at the same time.
     at_once: usize,
     only_protect: bool,
+    only_growth: bool,
     prefers_group: bool,
+    reports_addresses: bool,
+    baseline: Option<PathBuf>,
 }
 
 pub(crate) fn run(arguments: &[String]) {
@@ -82,7 +109,10 @@ fn options(arguments: &[String]) -> Result<Options, String> {
         restricted: false,
         at_once: JOINS_MAX,
         only_protect: false,
+        only_growth: false,
         prefers_group: false,
+        reports_addresses: true,
+        baseline: None,
     };
     let mut words = arguments.iter();
     while let Some(word) = words.next() {
@@ -95,11 +125,15 @@ fn options(arguments: &[String]) -> Result<Options, String> {
             "--restricted" => options.restricted = true,
             "--one-by-one" => options.at_once = 1,
             "--protect" => options.only_protect = true,
+            "--growth" => options.only_growth = true,
+            "--baseline" => options.baseline = Some(words.next().ok_or("--baseline needs a path")?.into()),
+            "--no-report-addresses" => options.reports_addresses = false,
             "--prefer-group" => options.prefers_group = true,
             "--no-enforce" => options.enforces = false,
             _ => {
                 return Err(format!(
-                    "unknown argument {word}; known are --nodes COUNT, --no-enforce, --one-by-one, --prefer-group, --protect and --restricted"
+                    "unknown argument {word}; known are --baseline PATH, --growth, --nodes COUNT, --no-enforce, --no-report-addresses, \
+                     --one-by-one, --prefer-group, --protect and --restricted"
                 ));
             }
         }
@@ -108,8 +142,23 @@ fn options(arguments: &[String]) -> Result<Options, String> {
 }
 
 fn run_with(options: &Options) -> Result<(), String> {
+    if !options.only_growth {
+        one_fleet(options)?;
+    }
+
+    let is_whole_run = options.enforces && options.at_once > 1 && !options.only_protect;
+    if options.only_growth || is_whole_run { protect_growth(options) } else { Ok(()) }
+}
+
+fn prepare(size: u16, options: &Options) -> Fleet {
+    let flags = [("--no-enforce", options.enforces), ("--no-report-addresses", options.reports_addresses)];
+
+    Fleet::prepare(size, &Vec::from_iter(flags.iter().filter(|(_, is_on)| !is_on).map(|(flag, _)| *flag)))
+}
+
+fn one_fleet(options: &Options) -> Result<(), String> {
     let start = Instant::now();
-    let mut fleet = Fleet::prepare(options.nodes, if options.enforces { &[] } else { &["--no-enforce"] });
+    let mut fleet = prepare(options.nodes, options);
     println!("created {} hosts in {:.0?}\n", options.nodes, start.elapsed());
     print_heading();
     let result = measure(&mut fleet, options);
@@ -159,7 +208,7 @@ fn drops(fleet: &Fleet) {
         let answer: Value = serde_json::from_str(answer).expect("JSON");
         fleet.nodes.len() as f64 - answer["hosts"].as_f64().unwrap_or(0.0)
     };
-    let term = || node.api().metric("appliance_raft_term").expect("a response").expect("the term");
+    let term = || fleet.revision_and_term().1;
     let (term_before, start) = (term(), Instant::now());
     let _ = node.ctl(&["protect", "--all", "--yes", "--ssh-port", "22", "--wait"]).success();
     print_row("protect --all --wait, s", start.elapsed().as_secs_f64(), None);
@@ -181,6 +230,78 @@ fn drops(fleet: &Fleet) {
     let time = median(|_| targets::milliseconds(|| most = silent(&ask().out).max(most)));
     print_row("ctl drops of all hosts, ms", time, Some(2_000.0));
     print_row("hosts without an answer, in the worst round", most, Some(0.0));
+}
+
+/// Compares `protect --all` on two sizes of fleets, for this version and for the baseline.
+fn protect_growth(options: &Options) -> Result<(), String> {
+    let ours = prerequisites::appliance();
+    let released = options.baseline.clone().unwrap_or_else(|| prerequisites::tool(BASELINE));
+    let row = |name: &str, ours: f64, released: f64, target| {
+        print_row(name, ours, target);
+        print_ratio("0.6.0", released, ours);
+    };
+
+    println!();
+    print_heading();
+    let mut seconds = Vec::new();
+    for size in [options.nodes / 10, options.nodes] {
+        let new = protect_all(&ours, size, options)?;
+        let old = protect_all(&released, size, options)?;
+
+        row(&format!("protect --all --wait on {size} hosts, s"), new.seconds, old.seconds, None);
+        row("CPU of each host meanwhile, ms", new.host_milliseconds, old.host_milliseconds, None);
+        row("revisions", new.revisions, old.revisions, None);
+        row("elections", new.elections, old.elections, Some(0.0));
+        seconds.push((new.seconds, old.seconds));
+    }
+
+    let (few, many) = (seconds[0], seconds[1]);
+    row(
+        "protect --all on ten times the hosts, ratio",
+        many.0 / few.0,
+        many.1 / few.1,
+        Some(PROTECT_GROWTH_MAX),
+    );
+    Ok(())
+}
+
+/// Starts a fleet with this binary, and protects all its hosts.
+fn protect_all(binary: &Path, size: u16, options: &Options) -> Result<Protection, String> {
+    let mut fleet = prepare(size, options);
+    fleet.nodes.iter_mut().for_each(|node| node.set_binary(binary));
+    fleet.start(options.restricted, options.at_once)?;
+    wait_quiet(&fleet);
+    thread::sleep(SETTLE);
+    if options.prefers_group {
+        fleet.roles(0)?.group.iter().for_each(|number| fleet.prefer(*number));
+    }
+
+    let cpu = || (0..fleet.nodes.len()).map(|number| fleet.usage(number).cpu).sum::<Duration>();
+    let (revision_before, term_before) = fleet.revision_and_term();
+    let cpu_before = cpu();
+
+    let start = Instant::now();
+    let command = ["protect", "--all", "--yes", "--ssh-port", "22", "--wait", "--timeout", "5m"];
+    let output = fleet.nodes[0].ctl_of(binary, &command, "");
+    let seconds = start.elapsed().as_secs_f64();
+    let host_milliseconds = milliseconds(cpu().saturating_sub(cpu_before)) / f64::from(size);
+    if output.code != 0 {
+        return Err(format!(
+            "protect --all on {size} hosts with {} failed: {}",
+            binary.display(),
+            output.err
+        ));
+    }
+
+    thread::sleep(SAVE_TIME);
+    wait_quiet(&fleet);
+    let (revision, term) = fleet.revision_and_term();
+    Ok(Protection {
+        seconds,
+        host_milliseconds,
+        revisions: revision - revision_before,
+        elections: term - term_before,
+    })
 }
 
 /// Measures the idle cluster. Returns the CPU time that the Raft group uses in one second.
