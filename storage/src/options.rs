@@ -20,7 +20,7 @@ impl std::fmt::Debug for ClusterId {
     }
 }
 
-/// The options of `Store::open`. The product uses the defaults.
+/// The options of `Store::open`. The product uses the defaults, and small caches on a restricted host.
 #[derive(Clone, Debug)]
 pub struct StoreOptions {
     /// The cluster to which the store must belong. A new store is created for it. `None` accepts any cluster.
@@ -57,6 +57,13 @@ impl Default for StoreOptions {
             // Two sled segments, and the writes that sled's recovery needs.
             ballast_bytes: 17 * 1024 * 1024,
         }
+    }
+}
+
+impl StoreOptions {
+    /// The options for a host that has little memory and serves few requests. It reads a value from disk when it needs it again.
+    pub fn with_small_caches() -> StoreOptions {
+        StoreOptions { value_cache_bytes: 64 * 1024, watch_cache_events: 256, ..StoreOptions::default() }
     }
 }
 

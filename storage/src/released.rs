@@ -23,7 +23,7 @@ pub(crate) const FRAME_HEAD_WITHOUT_CHECKSUM: u8 = 1;
 /// A start calls this when it finds deltas, which a snapshot from the leader can have brought into such a database.
 pub(crate) fn upgrade_format(db: &Db) -> Result<(), Fatal> {
     if identity::read_format(db)? != Some(DATABASE_FORMAT) {
-        db.commit(&[identity::format_row(DATABASE_FORMAT)])?;
+        db.commit(vec![identity::format_row(DATABASE_FORMAT)])?;
         db.sync()?;
     }
     Ok(())

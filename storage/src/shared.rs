@@ -120,7 +120,7 @@ impl Shared {
     }
 
     /// Commits rows. `purges` is true if some of the rows delete entries of the history.
-    pub(crate) fn commit(&self, db: &Db, rows: &[Row], purges: bool) -> Result<(), Fatal> {
+    pub(crate) fn commit(&self, db: &Db, rows: Vec<Row>, purges: bool) -> Result<(), Fatal> {
         let _purging = purges.then(|| self.purging.write().unwrap_or_else(PoisonError::into_inner));
         db.commit(rows)
     }

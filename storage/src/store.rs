@@ -125,7 +125,7 @@ impl Store {
         rows.extend(removal);
         let Batch { state, writes, changes, superseded, sizes, .. } = applied_batch;
         let purges = !purge.is_empty();
-        self.shared.commit(&core.db, &rows, purges)?;
+        self.shared.commit(&core.db, rows, purges)?;
         drop(core);
 
         // Nothing can fail from here on. Readers see the batch before watchers are notified.
@@ -160,7 +160,8 @@ impl Store {
 
     /// Purges some entries of the compacted history. Returns whether there are more. `apply` purges as well; this is
     /// for times without writes. It also starts writing the buffered rows to sled, so that a killed process finds
-    /// nearly everything in its store, and rewrites a database whose file has grown much larger than its data.
+    /// nearly everything in its store, releases the events of a large write, and rewrites a database whose file has grown much larger than
+    /// its data.
     pub fn purge(&mut self) -> Result<bool, Fatal> {
         self.purge_some().inspect_err(|_| self.shared.watch_cache.stop())
     }
@@ -174,8 +175,9 @@ impl Store {
         let purge = self.purge_queue.take(compacted, core.pins.purge_limits(), PURGE_IDLE_MAX);
         let purges = !purge.is_empty();
         if purges {
-            self.shared.commit(&core.db, &purge_rows(&core.db, &purge)?, purges)?;
+            self.shared.commit(&core.db, purge_rows(&core.db, &purge)?, purges)?;
         }
+        self.shared.watch_cache.release_large_change();
         core.db.request_flush();
         core.db.rewrite_if_due(|| core.index.bytes + core.sizes.since(Revision::ZERO));
         Ok(self.purge_queue.is_due(compacted, core.pins.purge_limits()))
@@ -281,6 +283,9 @@ fn progress(state: &State) -> Progress {
 }
 
 #[cfg(test)]
+mod power_cut_tests;
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::{
@@ -306,7 +311,7 @@ mod tests {
                 Store::open(folder.path(), StoreOptions { ballast_bytes: 0, ..StoreOptions::default() })
                     .unwrap()
             };
-            open().shared.read().db.commit(&[identity::format_row(format)]).unwrap();
+            open().shared.read().db.commit(vec![identity::format_row(format)]).unwrap();
             let (mut store, value) = (open(), b"repeated ".repeat(100));
             let then = vec![Op::Put { key: Key::from("a"), value: value.clone() }];
             let command =
@@ -376,7 +381,7 @@ mod tests {
         let mut key = Location { revision: Revision(4), sub: 0 }.prefix().to_vec();
         key.extend([0, 0]);
         let lost = Row { tree: Tree::Rev, key, value: None };
-        store.shared.read().db.commit(&[lost]).unwrap();
+        store.shared.read().db.commit(vec![lost]).unwrap();
 
         let refused = store.export().unwrap_err();
         assert!(matches!(refused, SnapshotError::Fatal(Fatal::Damaged(_))), "{refused}");

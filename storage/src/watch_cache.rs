@@ -43,6 +43,8 @@ struct Changes {
     events: usize,
     bytes: usize,
     events_max: usize,
+    /// The newest revision at the last call of [`WatchCache::release_large_change`].
+    newest_at_release: Revision,
 }
 
 /// The changes after a revision.
@@ -58,7 +60,14 @@ pub(crate) enum EventsAfter {
 impl WatchCache {
     pub(crate) fn new(progress: Progress, events_max: usize) -> WatchCache {
         let changes = VecDeque::new();
-        let recent = Changes { changes, newest: progress.revision, events: 0, bytes: 0, events_max };
+        let recent = Changes {
+            changes,
+            newest: progress.revision,
+            events: 0,
+            bytes: 0,
+            events_max,
+            newest_at_release: progress.revision,
+        };
         WatchCache { recent: RwLock::new(recent), progress: watch::Sender::new(progress) }
     }
 
@@ -71,6 +80,16 @@ impl WatchCache {
     pub(crate) fn add(&self, changes: Vec<Arc<Change>>) {
         let mut recent = self.recent.write().unwrap_or_else(PoisonError::into_inner);
         changes.into_iter().for_each(|change| recent.push(change));
+    }
+
+    /// Removes the newest change if it alone exceeds the limits, and was already there at the last call. The store calls this about once a
+    /// second, so the watchers have had time to take it.
+    pub(crate) fn release_large_change(&self) {
+        let mut recent = self.recent.write().unwrap_or_else(PoisonError::into_inner);
+        if recent.newest_at_release == recent.newest {
+            recent.shrink_to(0);
+        }
+        recent.newest_at_release = recent.newest;
     }
 
     /// Notifies all watchers of the changes that were added.
@@ -128,8 +147,14 @@ impl Changes {
         self.events += change.events.len();
         self.bytes += change.bytes();
         self.changes.push_back(change);
-        // The newest change stays however large its values are. Otherwise each watcher would build its own copy from the disk.
-        while self.events > self.events_max || self.bytes > BYTES_MAX && self.changes.len() > 1 {
+
+        // The newest change stays for a moment however large it is. Otherwise each watcher would build its own copy from the disk.
+        self.shrink_to(1);
+    }
+
+    /// Removes the oldest changes while the cache exceeds its limits, and has more than `changes_min`.
+    fn shrink_to(&mut self, changes_min: usize) {
+        while (self.events > self.events_max || self.bytes > BYTES_MAX) && self.changes.len() > changes_min {
             let Some(oldest) = self.changes.pop_front() else { break };
             self.events -= oldest.events.len();
             self.bytes -= oldest.bytes();

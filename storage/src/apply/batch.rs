@@ -74,7 +74,8 @@ struct Draft {
     events: Vec<Arc<Event>>,
     /// For each event, how it is stored.
     storage: Vec<Storage>,
-    writes: BTreeMap<Key, Option<Current>>,
+    /// Each key of the transaction, with the position of its last event.
+    last_events: BTreeMap<Key, Option<usize>>,
 }
 
 /// What the entry of an event needs besides the event.
@@ -83,6 +84,8 @@ struct Storage {
     before: Option<Location>,
     /// The encoded delta that is stored instead of the value.
     delta: Option<Vec<u8>>,
+    /// The record that it wrote; `None` for a deletion.
+    after: Option<Current>,
 }
 
 impl<'a> Batch<'a> {
@@ -216,7 +219,7 @@ impl<'a> Batch<'a> {
 
     /// Like [`Batch::draft`]. The inner error is the reason to refuse the command.
     fn draft_edits(&self, edits: &[Edit]) -> Result<Result<(Draft, Vec<Reply>), String>, Fatal> {
-        let mut draft = Draft::new(self.state.revision.next());
+        let mut draft = Draft::new(self.state.revision.next(), edits.iter().map(Edit::key));
         let mut replies = Vec::with_capacity(edits.len());
         for edit in edits {
             replies.push(match edit {
@@ -236,7 +239,7 @@ impl<'a> Batch<'a> {
 
     /// The changes of the operations, and the reply to each of them.
     fn draft(&self, ops: &[Op]) -> Result<(Draft, Vec<Reply>), Fatal> {
-        let mut draft = Draft::new(self.state.revision.next());
+        let mut draft = Draft::new(self.state.revision.next(), ops.iter().map(Op::key));
         let mut replies = Vec::with_capacity(ops.len());
         for op in ops {
             replies.push(self.apply_op(&mut draft, op)?);
@@ -286,8 +289,8 @@ impl<'a> Batch<'a> {
     }
 
     fn apply_op(&self, draft: &mut Draft, op: &Op) -> Result<Reply, Fatal> {
-        let before = match draft.writes.get(op.key()) {
-            Some(written) => written.clone(),
+        let before = match draft.last_events.get(op.key()).copied().flatten() {
+            Some(position) => draft.storage[position].after.clone(),
             None => self.current(op.key())?,
         };
         Ok(match op {
@@ -302,7 +305,7 @@ impl<'a> Batch<'a> {
 
     /// Adds a draft as the next revision. A draft without changes makes no revision.
     fn add_revision(&mut self, index: u64, author: &Author, draft: Draft) {
-        let Draft { revision, events, storage, writes } = draft;
+        let Draft { revision, events, mut storage, last_events } = draft;
         if events.is_empty() {
             return;
         }
@@ -323,7 +326,10 @@ impl<'a> Batch<'a> {
         self.sizes.push((revision, saturated(bytes)));
 
         // Update the fingerprint of the current records.
-        for (key, after) in writes {
+        for (key, position) in last_events {
+            let Some(position) = position else { continue };
+            let after = storage[position].after.take();
+
             if let Some(before) = self.counters(&key) {
                 self.state.records.remove(&key, &before);
             }
@@ -403,8 +409,15 @@ impl<'a> Batch<'a> {
 }
 
 impl Draft {
-    fn new(revision: Revision) -> Draft {
-        Draft { revision, events: Vec::new(), storage: Vec::new(), writes: BTreeMap::new() }
+    /// The map is complete before the first value is allocated. Otherwise its nodes would leave holes between the values, long-lived data
+    /// would fill these holes, and the allocator could not return the pages of a large write.
+    fn new<'k>(revision: Revision, keys: impl Iterator<Item = &'k Key>) -> Draft {
+        let mut last_events = BTreeMap::new();
+        for key in keys {
+            last_events.insert(key.clone(), None);
+        }
+
+        Draft { revision, events: Vec::new(), storage: Vec::new(), last_events }
     }
 
     /// Writes a value. `delta`, if there is one, makes it from the value of `before`. It is stored in place of the value, unless the chain
@@ -447,14 +460,19 @@ impl Draft {
     }
 
     fn write(&mut self, key: &Key, before: Option<Current>, after: Option<Current>, delta: Option<Vec<u8>>) {
-        self.storage.push(Storage { before: before.as_ref().map(|current| current.at), delta });
-        self.writes.insert(key.clone(), after.clone());
+        self.last_events.insert(key.clone(), Some(self.events.len()));
+        self.storage.push(Storage {
+            before: before.as_ref().map(|current| current.at),
+            delta,
+            after: after.clone(),
+        });
+
         let [before, after] = [before, after].map(|current| current.map(|current| current.record));
         self.events.push(Arc::new(Event { revision: self.revision, key: key.clone(), before, after }));
     }
 }
 
-fn entry<'a>(event: &'a Event, Storage { before, delta }: &'a Storage) -> Entry<'a> {
+fn entry<'a>(event: &'a Event, Storage { before, delta, .. }: &'a Storage) -> Entry<'a> {
     let mutation = match (&event.after, delta) {
         (None, _) => Mutation::Delete,
         (Some(Record { create_revision, version, value, .. }), None) => {

@@ -183,6 +183,16 @@ pub enum Edit {
     },
 }
 
+impl Edit {
+    /// The key of the record.
+    pub(crate) fn key(&self) -> &Key {
+        match self {
+            Edit::Op(op) => op.key(),
+            Edit::Patch { key, .. } => key,
+        }
+    }
+}
+
 impl Command {
     /// Encodes the command for the raft log.
     pub fn encode(&self) -> Vec<u8> {

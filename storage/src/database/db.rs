@@ -20,7 +20,8 @@ use crate::{
     database::{
         chunk::{self, BlobReader},
         compression::decompress,
-        layout::{Row, Tree},
+        large_write,
+        layout::{Row, Tree, UNFINISHED_KEY},
         rewrite,
         sled_guard::SledGuard,
         writer::Writer,
@@ -164,10 +165,32 @@ impl Db {
 
     /// Commits all rows or none. Readers see them at once. They are not durable yet: after a crash the database has the
     /// state after some earlier commit. If sled cannot write them, a later call returns the failure.
-    pub(crate) fn commit(&self, rows: &[Row]) -> Result<(), Fatal> {
+    pub(crate) fn commit(&self, rows: Vec<Row>) -> Result<(), Fatal> {
         self.failure()?;
         self.writer.add(rows);
         self.failure()
+    }
+
+    /// Deletes the rows of a [large write](large_write) that a crash has interrupted. A start calls this before it reads or writes the
+    /// history.
+    pub(crate) fn discard_unfinished_write(&self) -> Result<(), Fatal> {
+        let Some(first) = self.get_blob(Tree::Meta, UNFINISHED_KEY)? else { return Ok(()) };
+
+        let mut keys = Vec::new();
+        self.scan::<Fatal>(Tree::Rev, &first, |key, _| {
+            keys.push(key.to_vec());
+            Ok(true)
+        })?;
+
+        tracing::info!("discarding {} rows of an interrupted write; the raft log repeats it", keys.len());
+        large_write::discard(&self.sled, &keys)?;
+        self.sync()
+    }
+
+    /// Lets the database fail after this number of further writes to sled.
+    #[cfg(test)]
+    pub(crate) fn cut_power_after(&self, writes: usize) {
+        self.sled.writes_left.store(writes, Ordering::Relaxed);
     }
 
     /// Starts writing all committed rows to sled, without waiting.
@@ -288,7 +311,7 @@ mod tests {
                     Some(value) => model.insert(row.key.clone(), value.clone()),
                     None => model.remove(&row.key),
                 };
-                db.commit(&[row]).expect("committed");
+                db.commit(vec![row]).expect("committed");
                 if synced {
                     db.sync().expect("synced");
                 }
@@ -309,14 +332,14 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let db = open(folder.path());
         let row = |key: u16| Row { tree: Tree::Sm, key: key.to_be_bytes().to_vec(), value: Some(vec![1]) };
-        db.commit(&[row(1)]).expect("committed");
+        db.commit(vec![row(1)]).expect("committed");
         assert!(db.sled.tree(Tree::Sm).is_empty(), "one row stays in the buffer");
         db.request_flush();
         while db.sled.tree(Tree::Sm).is_empty() {
             std::thread::yield_now();
         }
         for turn in 0..100 {
-            db.commit(&(0..100).map(|key| row(100 * turn + key)).collect::<Vec<_>>()).expect("committed");
+            db.commit((0..100).map(|key| row(100 * turn + key)).collect::<Vec<_>>()).expect("committed");
         }
         // The buffer holds fewer rows, so this ends only if the thread writes them.
         while db.sled.tree(Tree::Sm).len() < 1_000 {
@@ -337,7 +360,7 @@ mod tests {
             value: Some(vec![value; 500]),
         };
         for value in 0..20 {
-            db.commit(&(0..1_000).map(|key| row(key, value)).collect::<Vec<_>>()).expect("committed");
+            db.commit((0..1_000).map(|key| row(key, value)).collect::<Vec<_>>()).expect("committed");
             db.sync().expect("synced");
         }
         let (mut expected, file) = (scanned(&db, &[]), folder.path().join("sled/db"));
@@ -350,7 +373,7 @@ mod tests {
         db.scan::<Fatal>(Tree::Rev, &[], |_, _| {
             seen += 1;
             if seen == 500 {
-                db.commit(&[row(1_000, 1)])?;
+                db.commit(vec![row(1_000, 1)])?;
                 assert_eq!(rewrite::run(&db.sled, &|| true), Ok(true));
             }
             Ok(true)
@@ -369,9 +392,9 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let db = open(folder.path());
         let row = |key: u16| Row { tree: Tree::Sm, key: key.to_be_bytes().to_vec(), value: Some(vec![1]) };
-        db.commit(&[row(1)]).expect("committed");
+        db.commit(vec![row(1)]).expect("committed");
         db.fail(Fatal::Sled("disk failure".to_owned()));
-        assert_eq!(db.commit(&(0..2_000).map(row).collect::<Vec<_>>()), db.failure());
+        assert_eq!(db.commit((0..2_000).map(row).collect::<Vec<_>>()), db.failure());
         assert_eq!(db.sync(), db.failure());
         assert_eq!(db.get(Tree::Sm, &[0, 1]), Err(Fatal::Sled("disk failure".to_owned())));
     }

@@ -17,6 +17,9 @@ pub(crate) const STATE_KEY: &[u8] = b"state";
 /// Prefix of the recent requests in `sm`.
 pub(crate) const REQUESTS_KEY: &[u8] = b"requests/";
 
+/// Key in `meta` that exists only during a [large write](super::large_write). Its value is the first key of that write in `rev`.
+pub(crate) const UNFINISHED_KEY: &[u8] = b"unfinished";
+
 /// One write to one tree.
 #[derive(Clone, Debug)]
 pub(crate) struct Row {

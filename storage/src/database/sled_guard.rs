@@ -19,7 +19,7 @@ use std::{
 use sled::transaction::{ConflictableTransactionError, TransactionError, Transactional};
 
 use crate::{
-    database::{compression::compress, layout::Tree, write_buffer::BufferedRows},
+    database::{compression::compress, layout::Tree, write_buffer::RowRef},
     error::{Fatal, is_full},
 };
 
@@ -46,6 +46,8 @@ pub(super) struct SledGuard {
     pub(super) compresses: AtomicBool,
     /// Locked while a rewrite exchanges the directories. The open file is not at its path during that time.
     pub(super) exchanging: Mutex<()>,
+    #[cfg(test)]
+    pub(super) writes_left: std::sync::atomic::AtomicUsize,
 }
 
 /// The handles of an open sled database. A [rewrite](super::rewrite) replaces them by those of a compact copy. A scan that has begun
@@ -84,6 +86,8 @@ impl SledGuard {
             failed: OnceLock::new(),
             compresses: AtomicBool::new(false),
             exchanging: Mutex::new(()),
+            #[cfg(test)]
+            writes_left: usize::MAX.into(),
         })
     }
 
@@ -94,15 +98,12 @@ impl SledGuard {
     }
 
     /// Writes rows to all trees in one transaction.
-    pub(super) fn write(&self, rows: &BufferedRows) -> Result<(), Fatal> {
+    pub(super) fn write(&self, rows: &[RowRef<'_>]) -> Result<(), Fatal> {
+        #[cfg(test)]
+        self.count_write()?;
+
         // Compress before the transaction begins, because it blocks all readers.
-        let compresses = self.compresses.load(Ordering::Relaxed);
-        let stored =
-            |tree, value: &sled::IVec| if compresses { compress(tree, value) } else { value.clone() };
-        let rows: Vec<_> = rows
-            .iter()
-            .map(|((tree, key), value)| (*tree, key, value.as_ref().map(|value| stored(*tree, value))))
-            .collect();
+        let rows: Vec<_> = rows.iter().map(|row| (row.tree, row.key, self.stored_value(row))).collect();
         self.call(|| {
             self.opened()
                 .trees
@@ -111,8 +112,8 @@ impl SledGuard {
                     for (tree, key, value) in &rows {
                         let tree = &trees[*tree as usize];
                         match value {
-                            Some(value) => tree.insert(key.as_slice(), value.clone())?,
-                            None => tree.remove(key.as_slice())?,
+                            Some(value) => tree.insert(*key, value.clone())?,
+                            None => tree.remove(*key)?,
                         };
                     }
                     Ok::<(), ConflictableTransactionError<()>>(())
@@ -124,6 +125,32 @@ impl SledGuard {
                     }
                 })
         })
+    }
+
+    /// Writes one row without a transaction.
+    pub(super) fn write_row(&self, row: &RowRef<'_>) -> Result<(), Fatal> {
+        #[cfg(test)]
+        self.count_write()?;
+
+        let tree = self.tree(row.tree);
+        let written = match self.stored_value(row) {
+            Some(value) => self.call(|| tree.insert(row.key, value)),
+            None => self.call(|| tree.remove(row.key)),
+        };
+        written.map(drop)
+    }
+
+    fn stored_value(&self, row: &RowRef<'_>) -> Option<sled::IVec> {
+        let value = row.value?;
+        Some(if self.compresses.load(Ordering::Relaxed) { compress(row.tree, value) } else { value.clone() })
+    }
+
+    /// Stops the database when `writes_left` is used up, as a power cut would.
+    #[cfg(test)]
+    fn count_write(&self) -> Result<(), Fatal> {
+        let counted =
+            self.writes_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
+        counted.map(drop).map_err(|_| self.fail(Fatal::Sled("the power is cut".to_owned())))
     }
 
     /// Passes all written data to the kernel. This does not sync the main file.

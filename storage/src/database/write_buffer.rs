@@ -21,12 +21,24 @@ const FLUSH_BYTES: usize = 256 * 1_024;
 /// A commit waits while the buffer holds this many times `FLUSH_ROWS` or `FLUSH_BYTES`.
 const FULL_FACTOR: usize = 8;
 
+/// Rows that are this many times `FLUSH_ROWS` or `FLUSH_BYTES` are too large for one transaction.
+const LARGE_FACTOR: usize = 2;
+
 /// Rows by tree and key. A newer row replaces an older one of the same key.
 #[derive(Debug, Default)]
 pub(crate) struct BufferedRows {
     /// The new values; `None` deletes the row.
     rows: BTreeMap<(Tree, Vec<u8>), Option<IVec>>,
     bytes: usize,
+}
+
+/// A row on its way to sled.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RowRef<'a> {
+    pub(super) tree: Tree,
+    pub(super) key: &'a [u8],
+    /// The new value; `None` deletes the row.
+    pub(super) value: Option<&'a IVec>,
 }
 
 /// The rows that are not in sled yet.
@@ -40,8 +52,8 @@ pub(crate) struct WriteBuffer {
 
 impl WriteBuffer {
     /// Adds the rows of a batch.
-    pub(crate) fn add(&mut self, rows: &[Row]) {
-        rows.iter().for_each(|row| self.open.add(row));
+    pub(crate) fn add(&mut self, rows: Vec<Row>) {
+        rows.into_iter().for_each(|row| self.open.add(row));
     }
 
     /// Whether there are enough rows for a transaction.
@@ -91,18 +103,28 @@ impl WriteBuffer {
 }
 
 impl BufferedRows {
-    fn add(&mut self, row: &Row) {
-        let value = row.value.as_deref().map(IVec::from);
-        let bytes = |value: &Option<IVec>| row.key.len() + value.as_ref().map_or(0, |value| value.len());
+    fn add(&mut self, Row { tree, key, value }: Row) {
+        let value = value.map(IVec::from);
+        let key_bytes = key.len();
+        let bytes = |value: &Option<IVec>| key_bytes + value.as_ref().map_or(0, |value| value.len());
+
         self.bytes += bytes(&value);
-        if let Some(before) = self.rows.insert((row.tree, row.key.clone()), value) {
+        if let Some(before) = self.rows.insert((tree, key), value) {
             self.bytes -= bytes(&before);
         }
     }
 
-    /// All rows, tree by tree.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&(Tree, Vec<u8>), &Option<IVec>)> {
-        self.rows.iter()
+    /// All rows, sorted by tree and key.
+    pub(super) fn sorted(&self) -> Vec<RowRef<'_>> {
+        self.rows
+            .iter()
+            .map(|((tree, key), value)| RowRef { tree: *tree, key, value: value.as_ref() })
+            .collect()
+    }
+
+    /// Whether the rows are too large for one transaction.
+    pub(super) fn is_large(&self) -> bool {
+        self.exceeds(LARGE_FACTOR)
     }
 
     fn exceeds(&self, times: usize) -> bool {

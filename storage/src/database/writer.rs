@@ -11,7 +11,7 @@ use std::{
     thread::{self, JoinHandle},
 };
 
-use crate::database::{layout::Row, rewrite, sled_guard::SledGuard, write_buffer::WriteBuffer};
+use crate::database::{large_write, layout::Row, rewrite, sled_guard::SledGuard, write_buffer::WriteBuffer};
 
 /// After a rewrite was given up, this many requests for another are ignored. The store makes one request each second.
 const IGNORED_REQUESTS: u32 = 3;
@@ -71,7 +71,7 @@ impl Writer {
     }
 
     /// Adds the rows of a batch. Readers see them at once. Waits while the buffer is full.
-    pub(crate) fn add(&self, rows: &[Row]) {
+    pub(crate) fn add(&self, rows: Vec<Row>) {
         let mut state = self.shared.wait_while(|state| state.buffer.is_full() && !state.stopped);
         state.buffer.add(rows);
         state.added += 1;
@@ -139,9 +139,12 @@ impl Shared {
             let (rows, last) = (state.buffer.begin_flush(), state.added);
             drop(state);
 
-            let succeeded = sled.write(&rows).is_ok();
+            let written = match rows.is_large() {
+                true => large_write::write(sled, rows.sorted()),
+                false => sled.write(&rows.sorted()),
+            };
             let mut state = self.lock();
-            if succeeded {
+            if written.is_ok() {
                 state.buffer.end_flush();
                 state.written = last;
             } else {

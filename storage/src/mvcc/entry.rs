@@ -205,15 +205,25 @@ pub(crate) fn revision_rows(
     entries: &[Entry<'_>],
 ) -> (Vec<Row>, HistoryHash) {
     let head = codec::encode(Kind::RevisionHead, head);
-    let mut blobs: Vec<Vec<u8>> = entries.iter().map(|entry| codec::encode(Kind::Entry, entry)).collect();
-    let parts = std::iter::once(head.as_slice()).chain(blobs.iter().map(Vec::as_slice));
-    let history_hash = before.next(revision, parts);
-    if let Some(first) = blobs.first_mut() {
-        *first = FirstEntryView { head: &head, history_hash, entry: first }.encode();
+    let rows_of = |sub, blob: &[u8]| chunk::put_rows(Tree::Rev, &Location { revision, sub }.prefix(), blob);
+    let mut hasher = before.hasher(revision);
+    hasher.update(&head);
+
+    // A revision can have megabytes, so each encoded entry is freed before the next. Only the first one waits for the hash.
+    let mut first = None;
+    let mut rows = Vec::with_capacity(entries.len());
+    for (entry, sub) in entries.iter().zip(0_u32..) {
+        let blob = codec::encode(Kind::Entry, entry);
+        hasher.update(&blob);
+        match sub {
+            0 => first = Some(blob),
+            _ => rows.extend(rows_of(sub, &blob)),
+        }
     }
-    let rows = blobs
-        .iter()
-        .zip(0u32..)
-        .flat_map(|(blob, sub)| chunk::put_rows(Tree::Rev, &Location { revision, sub }.prefix(), blob));
-    (rows.collect(), history_hash)
+
+    let history_hash = hasher.finish();
+    if let Some(entry) = &first {
+        rows.splice(..0, rows_of(0, &FirstEntryView { head: &head, history_hash, entry }.encode()));
+    }
+    (rows, history_hash)
 }

@@ -87,12 +87,11 @@ fn fill<R: Read>(
     while let Frame::Row { tree, key, value } = frames.next()? {
         rows.push(Row { tree, key, value: Some(value) });
         if rows.len() == ROWS_PER_COMMIT {
-            db.commit(&rows)?;
-            rows.clear();
+            db.commit(std::mem::take(&mut rows))?;
         }
     }
-    db.commit(&rows)?;
+    db.commit(rows)?;
     let last: Vec<Row> = identity::rows(format, head.cluster).into_iter().chain(head.state.rows()).collect();
-    db.commit(&last)?;
+    db.commit(last)?;
     Ok(db.sync_state(head.state.applied)?)
 }

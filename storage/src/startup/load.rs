@@ -65,6 +65,8 @@ pub(crate) fn load(
     cache_bytes: usize,
 ) -> Result<Loaded, OpenError> {
     let cluster = identify(db, expect, cluster)?;
+    db.discard_unfinished_write()?;
+
     let state = match db.get_blob(Tree::Sm, STATE_KEY)? {
         Some(blob) => {
             codec::decode(Kind::State, &blob).map_err(|text| Fatal::Damaged(format!("state: {text}")))?
@@ -178,7 +180,7 @@ fn identify(db: &Db, expect: Expect, expected: Option<ClusterId>) -> Result<Opti
         }
         (Some(found), _) => Ok(Some(found)),
         (None, expected) => {
-            db.commit(&identity::rows(format, expected))?;
+            db.commit(identity::rows(format, expected))?;
             // Sync before CURRENT names the database, or a crash could leave an empty database there.
             db.sync()?;
             Ok(expected)
@@ -217,7 +219,7 @@ mod tests {
     fn filled(folder: &std::path::Path) -> (Db, State) {
         let lock = Arc::new(File::open(folder).unwrap());
         let db = Db::open(&folder.join("sled"), lock).unwrap();
-        db.commit(&identity::rows(released::OLDEST_FORMAT, None)).unwrap();
+        db.commit(identity::rows(released::OLDEST_FORMAT, None)).unwrap();
         let (mut state, mut records) = (State::empty(), BTreeMap::<Key, Counters>::new());
         for number in 2..REVISIONS + 2 {
             let (revision, key) = (Revision(number), Key::from(format!("key-{}", number % 700)));
@@ -230,13 +232,13 @@ mod tests {
             let entry = Entry { key: key.as_bytes(), mutation, before: before.map(|before| before.at) };
             let head = RevisionHead { author: Author::default(), index: number, entries: 1 };
             let (rows, history_hash) = revision_rows(state.history_hash, revision, &head, &[entry]);
-            db.commit(&rows).unwrap();
+            db.commit(rows).unwrap();
             before.iter().for_each(|before| state.records.remove(&key, before));
             state.records.add(&key, &counters);
             records.insert(key, counters);
             state = State { applied: number, revision, history_hash, ..state };
         }
-        db.commit(&state.rows().collect::<Vec<_>>()).unwrap();
+        db.commit(state.rows().collect::<Vec<_>>()).unwrap();
         (db, state)
     }
 
@@ -259,16 +261,16 @@ mod tests {
                 key.extend([0, 0]);
                 let value = db.get(Tree::Rev, &key).unwrap().unwrap().to_vec();
                 let row = |value| Row { tree: Tree::Rev, key: key.clone(), value };
-                db.commit(&[row(None)]).unwrap();
+                db.commit(vec![row(None)]).unwrap();
                 assert!(load_all(&db).is_err(), "revision {revision} is missing");
                 // A valid row with another log index.
                 let first = FirstEntry::decode(&value[9..]).unwrap();
                 let entry = Entry::decode(&first.entry_bytes).unwrap();
                 let head = RevisionHead { index: 1, ..first.head };
                 let (rows, _) = revision_rows(HistoryHash::ZERO, revision, &head, &[entry]);
-                db.commit(&rows).unwrap();
+                db.commit(rows).unwrap();
                 assert!(load_all(&db).is_err(), "revision {revision} has changed");
-                db.commit(&[row(Some(value))]).unwrap();
+                db.commit(vec![row(Some(value))]).unwrap();
             }
         }
         assert!(load_all(&db).is_ok());

@@ -163,12 +163,17 @@ impl Opener<'_> {
     }
 
     fn load_database(&self, path: &Path, expect: Expect) -> Result<(Db, Loaded), OpenError> {
-        let open = || Db::open(path, self.directory.lock());
-        let db = match open() {
-            // sled needs some space for its recovery. The ballast file exists to free it.
-            Err(Fatal::StorageFull(_)) if self.directory.remove_ballast() => open()?,
-            opened => opened?,
-        };
+        match self.open_and_load(path, expect) {
+            // The recovery of sled and of an interrupted write needs some space. The ballast file exists to free it.
+            Err(OpenError::Fatal(Fatal::StorageFull(_))) if self.directory.remove_ballast() => {
+                self.open_and_load(path, expect)
+            }
+            loaded => loaded,
+        }
+    }
+
+    fn open_and_load(&self, path: &Path, expect: Expect) -> Result<(Db, Loaded), OpenError> {
+        let db = Db::open(path, self.directory.lock())?;
         match load(&db, expect, self.options.cluster, self.options.value_cache_bytes) {
             Ok(loaded) => Ok((db, loaded)),
             Err(error) => {
