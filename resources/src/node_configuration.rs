@@ -13,6 +13,8 @@ use crate::kinds::felix_configuration::{
     DEFAULT_NAME, FelixConfiguration, FelixConfigurationSpec, NODE_PREFIX,
 };
 use crate::labels::Labels;
+use crate::meta::key::ResourceKey;
+use crate::meta::kind::Kind;
 use crate::selector::Selector;
 
 /// The merged configuration of a node.
@@ -78,6 +80,15 @@ pub fn is_specific(configuration: &FelixConfiguration, node: &str, labels: &Labe
 /// Whether the name of an object shows that it does not apply to this node. Each protected host has such an object.
 pub fn is_for_other_node(name: &str, node: &str) -> bool {
     name.strip_prefix(NODE_PREFIX).is_some_and(|other| other != node)
+}
+
+/// Whether this is the key of the Node or of the FelixConfiguration of another node. No rule of `node` depends on such an object.
+pub fn is_setting_of_other_node(key: &ResourceKey, node: &str) -> bool {
+    match key.kind {
+        Kind::Node => key.name != node,
+        Kind::FelixConfiguration => is_for_other_node(&key.name, node),
+        _ => false,
+    }
 }
 
 /// The nodes to which an object applies.

@@ -141,10 +141,13 @@ impl ReportedAddresses {
     ///
     /// Two interfaces count as being on one link if the network of one contains an address of the other.
     pub fn on_links<'a>(&self, peer: &HostEndpoint, links: &'a Links) -> BTreeSet<(IpAddr, &'a str)> {
-        let reported = if peer.is_protected() { self.0.get(&peer.spec.node) } else { None };
+        if peer.is_protected() { self.of_node_on_links(&peer.spec.node, links) } else { BTreeSet::new() }
+    }
 
+    /// The same for a node that is known to be protected.
+    pub fn of_node_on_links<'a>(&self, node: &str, links: &'a Links) -> BTreeSet<(IpAddr, &'a str)> {
         let mut found = BTreeSet::new();
-        for addresses in reported.iter().flat_map(|interfaces| interfaces.0.values()) {
+        for addresses in self.0.get(node).iter().flat_map(|interfaces| interfaces.0.values()) {
             let visible = addresses.iter().copied().filter(is_visible_to_others);
             for interface in visible.flat_map(|address| interfaces_towards(address, links)) {
                 found.extend(addresses.iter().copied().filter(is_link_local_v6).map(|own| (own, interface)));

@@ -3,6 +3,15 @@
 
 use appliance_resources::{AnyResource, Labels, labels};
 
+/// The node of an endpoint.
+pub(super) fn node_of(resource: &AnyResource) -> Option<&str> {
+    match resource {
+        AnyResource::HostEndpoint(endpoint) => Some(&endpoint.spec.node),
+        AnyResource::WorkloadEndpoint(endpoint) => Some(&endpoint.spec.node),
+        _ => None,
+    }
+}
+
 /// The profiles from which the resource inherits labels.
 pub(crate) fn profiles_of(resource: &AnyResource) -> Vec<String> {
     match resource {

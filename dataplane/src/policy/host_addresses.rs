@@ -16,7 +16,7 @@ use crate::policy::desired::LinkLocal;
 pub(crate) struct HostAddresses {
     reported: ReportedAddresses,
     /// The HostEndpoints without `expectedIPs`.
-    endpoints: BTreeMap<ResourceKey, Arc<AnyResource>>,
+    endpoints: BTreeMap<ResourceKey, Reporter>,
     /// The node and the name of each of these endpoints. With this index, a report costs the same in a cluster of any size.
     by_node: BTreeSet<(String, String)>,
     /// The networks of this host.
@@ -25,33 +25,41 @@ pub(crate) struct HostAddresses {
     neighbours: BTreeMap<Arc<ResourceKey>, LinkLocal>,
 }
 
+/// Which reported addresses an endpoint has.
+#[derive(Clone, Debug)]
+struct Reporter {
+    node: Box<str>,
+    interface: Box<str>,
+    /// Only the endpoint of a protected host has link-local addresses.
+    is_protected: bool,
+}
+
 impl HostAddresses {
-    /// Stores an endpoint, or its absence. Returns it with the addresses that rules use.
+    /// Stores an endpoint, or its absence. Returns the addresses that its host reports, if the endpoint names none.
     pub(crate) fn on_endpoint(
         &mut self,
         key: &ResourceKey,
-        endpoint: Option<Arc<AnyResource>>,
-    ) -> Option<Arc<AnyResource>> {
-        if let Some(node) = self.endpoints.remove(key).as_deref().and_then(reporting_node) {
-            self.by_node.remove(&(node.to_owned(), key.name.clone()));
+        endpoint: Option<&AnyResource>,
+    ) -> Option<Vec<String>> {
+        if let Some(earlier) = self.endpoints.remove(key) {
+            self.by_node.remove(&(earlier.node.into(), key.name.clone()));
         }
         self.neighbours.remove(key);
 
-        let endpoint = endpoint?;
-        let Some(node) = reporting_node(&endpoint) else { return Some(endpoint) };
-        self.by_node.insert((node.to_owned(), key.name.clone()));
-        let completed = self.complete(&endpoint);
-        self.endpoints.insert(key.clone(), endpoint);
+        let reporter = Reporter::of(endpoint?)?;
+        let addresses = self.addresses(&reporter);
+        self.by_node.insert((reporter.node.to_string(), key.name.clone()));
+        self.endpoints.insert(key.clone(), reporter);
         self.update_neighbour(key);
-        Some(completed)
+        Some(addresses)
     }
 
-    /// Stores what a host reports. Returns the endpoints with other addresses than before.
+    /// Stores what a host reports. If that has changed, returns the endpoints that depend on it, with their addresses.
     pub(crate) fn on_report(
         &mut self,
         node: &str,
         interfaces: InterfaceAddresses,
-    ) -> Vec<(ResourceKey, Arc<AnyResource>)> {
+    ) -> Vec<(ResourceKey, Vec<String>)> {
         if !self.reported.set(node, interfaces) {
             return Vec::new();
         }
@@ -59,7 +67,7 @@ impl HostAddresses {
         let changed = names.filter_map(|(_, name)| {
             self.endpoints.get_key_value(&ResourceKey::global(Kind::HostEndpoint, name))
         });
-        let changed = Vec::from_iter(changed.map(|(key, endpoint)| (key.clone(), self.complete(endpoint))));
+        let changed = Vec::from_iter(changed.map(|(key, reporter)| (key.clone(), self.addresses(reporter))));
 
         for (key, _) in &changed {
             self.update_neighbour(key);
@@ -90,12 +98,10 @@ impl HostAddresses {
 
     /// Updates the entry of one endpoint in `neighbours`.
     fn update_neighbour(&mut self, key: &ResourceKey) {
-        let Some(AnyResource::HostEndpoint(endpoint)) = self.endpoints.get(key).map(Arc::as_ref) else {
-            return;
-        };
+        let Some(reporter) = self.endpoints.get(key).filter(|reporter| reporter.is_protected) else { return };
 
         let mut found = LinkLocal::new();
-        for (address, interface) in self.reported.on_links(endpoint, &self.links) {
+        for (address, interface) in self.reported.of_node_on_links(&reporter.node, &self.links) {
             found.entry(address).or_default().insert(interface.to_owned());
         }
 
@@ -106,27 +112,25 @@ impl HostAddresses {
         }
     }
 
-    /// The endpoint with the addresses that its host reports.
-    fn complete(&self, endpoint: &Arc<AnyResource>) -> Arc<AnyResource> {
-        let mut completed = AnyResource::clone(endpoint);
-        self.reported.complete(&mut completed);
-        // If the host reports nothing, the copy would only use memory.
-        if lacks_addresses(&completed) { Arc::clone(endpoint) } else { Arc::new(completed) }
+    fn addresses(&self, reporter: &Reporter) -> Vec<String> {
+        self.reported
+            .of_interface(&reporter.node, &reporter.interface)
+            .iter()
+            .map(ToString::to_string)
+            .collect()
     }
 }
 
-/// Whether this is a HostEndpoint without `expectedIPs`.
-fn lacks_addresses(endpoint: &AnyResource) -> bool {
-    reporting_node(endpoint).is_some()
-}
+impl Reporter {
+    /// `None` unless this is a HostEndpoint without `expectedIPs`.
+    fn of(endpoint: &AnyResource) -> Option<Reporter> {
+        let AnyResource::HostEndpoint(endpoint) = endpoint else { return None };
 
-/// The node that reports the addresses of a HostEndpoint without `expectedIPs`. `None` for all other resources.
-fn reporting_node(endpoint: &AnyResource) -> Option<&str> {
-    match endpoint {
-        AnyResource::HostEndpoint(endpoint) if endpoint.spec.expected_ips.is_empty() => {
-            Some(&endpoint.spec.node)
-        }
-        _ => None,
+        endpoint.spec.expected_ips.is_empty().then(|| Reporter {
+            node: endpoint.spec.node.as_str().into(),
+            interface: endpoint.spec.interface_name.as_str().into(),
+            is_protected: endpoint.is_protected(),
+        })
     }
 }
 
@@ -138,7 +142,7 @@ fn report_changes_only_the_endpoints_that_its_node_has_now() {
     {
         let mut endpoint = appliance_resources::HostEndpoint::default();
         endpoint.spec.node = node.to_owned();
-        addresses.on_endpoint(&key(name), Some(Arc::new(endpoint.into())));
+        addresses.on_endpoint(&key(name), Some(&endpoint.into()));
     }
     addresses.on_endpoint(&key("deleted"), None);
     for (node, name) in [("h0", "moved"), ("h1", "own"), ("h10", "other")] {

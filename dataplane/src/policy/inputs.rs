@@ -1,4 +1,4 @@
-//! The first step of the policy calculation: validates each `Update`, and keeps the last state of every resource.
+//! The first step of the policy calculation: validates each `Update`, and keeps the last state of the resources that this node needs whole.
 //!
 //! The API has validated the resources already, but an older version may have accepted what this one refuses. Status
 //! and revision are removed first, so that a status write never causes a calculation.
@@ -7,9 +7,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use appliance_resources::blocks::ban::Ban;
+use appliance_resources::node_configuration::is_setting_of_other_node;
+use appliance_resources::protection::endpoint_key;
 use appliance_resources::{
     AnyResource, InterfaceAddresses, Kind, NodeStatus, ObjectMeta, Refusal, ResourceKey,
 };
+
+use crate::policy::effective_labels::node_of;
 
 /// The kinds with a `PolicySpec`.
 pub(crate) const POLICIES: [Kind; 4] = [
@@ -24,6 +28,16 @@ pub(crate) const POLICIES: [Kind; 4] = [
 pub enum Update {
     /// The resource exists. Boxed, because the kinds differ much in size.
     Set(Box<AnyResource>),
+    /// Like `Set`, for a resource that is decoded only when its turn comes. Thousands of decoded resources would need several times the
+    /// memory of their values, and the allocator could not return that memory afterwards.
+    Encoded {
+        /// Its key.
+        key: ResourceKey,
+        /// Its value in the store.
+        value: Arc<[u8]>,
+        /// Decodes the value. `None` counts as a deletion.
+        decode: fn(&ResourceKey, &[u8]) -> Option<AnyResource>,
+    },
     /// The GlobalNetworkSet exists, and is a ban: a block of one address that a program such as fail2ban has added.
     Ban {
         /// Its name.
@@ -47,9 +61,11 @@ pub enum Update {
     },
 }
 
-/// All resources, except for the usable policies: `active_policies` has those in a smaller form.
-#[derive(Clone, Debug, Default)]
+/// The resources that this node needs whole. `active_policies` has the usable policies in a smaller form, and `ip_sets` the endpoints of
+/// other nodes. The settings of other nodes are not kept.
+#[derive(Clone, Debug)]
 pub(crate) struct Inputs {
+    node: String,
     resources: BTreeMap<Kind, BTreeMap<ResourceKey, StoredResource>>,
     /// A second index of the resources that cannot be enforced as written, so that no calculation must search all endpoints of the cluster
     /// for them.
@@ -96,7 +112,7 @@ impl StoredResource {
 #[derive(Clone, Debug)]
 pub(crate) struct ResourceChange {
     pub(crate) key: ResourceKey,
-    /// The state before; `None` if the resource did not exist, or was a usable policy.
+    /// The state before; `None` if the resource did not exist, or was usable and not kept.
     pub(crate) before: Option<StoredResource>,
     /// The state now; `None` if the resource does not exist.
     pub(crate) now: Option<StoredResource>,
@@ -115,7 +131,11 @@ impl ResourceChange {
 }
 
 impl Inputs {
-    /// Stores a resource, or its absence. Returns `None` if nothing changed that matters for enforcement.
+    pub(crate) fn new(node: &str) -> Inputs {
+        Inputs { node: node.to_owned(), resources: BTreeMap::new(), unusable: BTreeMap::new() }
+    }
+
+    /// Stores a resource, or its absence. Returns `None` if it is certain that nothing changed that matters for enforcement.
     pub(crate) fn on_resource(
         &mut self,
         key: ResourceKey,
@@ -137,20 +157,34 @@ impl Inputs {
             return Some(ResourceChange { key, before: earlier_unusable, now });
         }
 
+        let kept = now.as_ref().filter(|now| !self.is_of_other_node(&key, now.resource()));
         let known = self.resources.entry(key.kind).or_default();
-        let before = match &now {
+        let before = match kept {
             Some(now) => known.insert(key.clone(), now.clone()),
             None => known.remove(&key),
         };
-        (before != now).then_some(ResourceChange { key, before, now })
+        let before = before.or(earlier_unusable);
+
+        // The earlier state of an endpoint of another node is not known here.
+        let may_delete_endpoint =
+            now.is_none() && matches!(key.kind, Kind::HostEndpoint | Kind::WorkloadEndpoint);
+        (before != now || may_delete_endpoint).then_some(ResourceChange { key, before, now })
     }
 
-    /// One resource that is no policy, even if it is invalid.
+    fn is_of_other_node(&self, key: &ResourceKey, resource: &AnyResource) -> bool {
+        match node_of(resource) {
+            // The labels of the endpoint with that name select the NAT, whichever node it names.
+            Some(node) => node != self.node && *key != endpoint_key(&self.node),
+            None => is_setting_of_other_node(key, &self.node),
+        }
+    }
+
+    /// One resource that is kept, even if it is invalid.
     pub(crate) fn get(&self, key: &ResourceKey) -> Option<&AnyResource> {
         Some(self.resources.get(&key.kind)?.get(key)?.resource().as_ref())
     }
 
-    /// The resources of one kind, with the invalid ones.
+    /// The kept resources of one kind, with the invalid ones.
     pub(crate) fn of_kind(&self, kind: Kind) -> impl Iterator<Item = (&ResourceKey, &AnyResource)> {
         let known = self.resources.get(&kind).into_iter().flatten();
         known.map(|(key, known)| (key, known.resource().as_ref()))
@@ -164,11 +198,6 @@ impl Inputs {
     /// The resources with a problem.
     pub(crate) fn unusable(&self) -> impl Iterator<Item = (&ResourceKey, &AnyResource)> {
         self.unusable.iter().map(|(key, known)| (key, known.resource().as_ref()))
-    }
-
-    /// The number of resources of one kind, with the invalid ones.
-    pub(crate) fn count(&self, kind: Kind) -> usize {
-        self.resources.get(&kind).map_or(0, BTreeMap::len)
     }
 
     /// The invalid resources, by kind and name.

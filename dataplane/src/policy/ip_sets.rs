@@ -12,13 +12,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use appliance_resources::{AnyResource, Kind, Labels, Protocol, ResourceKey, parse_net};
+use appliance_resources::compact::CollectMap;
+use appliance_resources::{AnyResource, Kind, Labels, ResourceKey};
 
 use crate::nft::{ByFamily, Element, Elements, Family, Set, SetKind};
 use crate::policy::desired::LinkLocal;
 use crate::policy::desired::SetId;
 use crate::policy::effective_labels::{labels_of, profiles_of};
-use crate::policy::label_index::{Change, LabelIndex};
+use crate::policy::label_index::{Change, ItemLabels, LabelIndex};
+use crate::policy::peer::Peer;
 use crate::policy::prefix_set::{NetsChange, PrefixSet};
 use crate::policy::rule_scanner::SetSpec;
 use crate::policy::selected::{UsedSet, UsedSets};
@@ -34,7 +36,7 @@ const NETWORK_SETS: [Kind; 2] = [Kind::GlobalNetworkSet, Kind::NetworkSet];
 #[derive(Clone, Debug, Default)]
 pub(crate) struct IpSets {
     index: LabelIndex<SetId, Arc<ResourceKey>>,
-    endpoints: BTreeMap<Arc<ResourceKey>, Arc<AnyResource>>,
+    endpoints: BTreeMap<Arc<ResourceKey>, Peer>,
     network_sets: BTreeMap<Arc<ResourceKey>, Arc<AnyResource>>,
     sets: BTreeMap<SetId, ActiveSet>,
     /// For each set of addresses, the number of rules that use it.
@@ -47,6 +49,9 @@ pub(crate) struct IpSets {
 
 /// For each network set: the version whose networks are counted, and the sorted ids of the IP sets that contain them.
 type Placements = BTreeMap<Arc<ResourceKey>, (Arc<AnyResource>, Arc<[SetId]>)>;
+
+/// A match of a selector that has begun or ended.
+type Match = Change<SetId, Arc<ResourceKey>>;
 
 /// A kernel set with large network sets that several selectors use.
 #[derive(Clone, Debug, Default)]
@@ -74,33 +79,62 @@ enum Members {
 }
 
 impl IpSets {
-    /// Adds, replaces or removes an endpoint or a network set.
-    pub(crate) fn on_resource(&mut self, key: &ResourceKey, resource: Option<Arc<AnyResource>>) {
+    /// Adds, replaces or removes a network set.
+    pub(crate) fn on_network_set(&mut self, key: &ResourceKey, set: Option<Arc<AnyResource>>) {
         let key = Arc::new(key.clone());
-        let changes = match &resource {
-            Some(new) => self.index.set_item(Arc::clone(&key), labels_of(new), profiles_of(new)),
-            None => self.index.remove_item(&key),
+        self.update_index(&key, set.as_deref());
+        match set {
+            Some(new) => self.network_sets.insert(Arc::clone(&key), new),
+            None => self.network_sets.remove(&key),
         };
 
-        let is_of_network_set = NETWORK_SETS.contains(&key.kind);
-        let known = if is_of_network_set { &mut self.network_sets } else { &mut self.endpoints };
-        let before = match &resource {
-            Some(new) => known.insert(Arc::clone(&key), Arc::clone(new)),
-            None => known.remove(&key),
-        };
+        // Placing the network sets goes through all of them, which is needless for one that no rule uses.
+        let is_used = self.index.matched_by(&key).any(|id| self.uses.contains_key(id));
+        self.is_outdated |= is_used || self.placed.contains_key(&key);
+    }
 
-        if is_of_network_set {
-            // Placing the network sets goes through all of them, which is needless for one that no rule uses.
-            let is_used = self.index.matched_by(&key).any(|id| self.uses.contains_key(id));
-            self.is_outdated |= is_used || self.placed.contains_key(&key);
-            return;
+    /// Adds, replaces or removes an endpoint. `reported` has its addresses if it names none itself.
+    pub(crate) fn on_endpoint(
+        &mut self,
+        key: &ResourceKey,
+        endpoint: Option<&AnyResource>,
+        reported: Option<Vec<String>>,
+    ) {
+        let key = Arc::new(key.clone());
+        let changes = self.update_index(&key, endpoint);
+
+        let mut peer = endpoint.map(Peer::of);
+        if let (Some(peer), Some(addresses)) = (&mut peer, reported) {
+            peer.addresses = addresses.into();
         }
+        self.replace_peer(key, peer, changes);
+    }
+
+    fn update_index(&mut self, key: &Arc<ResourceKey>, resource: Option<&AnyResource>) -> Vec<Match> {
+        match resource {
+            Some(new) => self.index.set_item(Arc::clone(key), labels_of(new), profiles_of(new)),
+            None => self.index.remove_item(key),
+        }
+    }
+
+    /// Replaces the addresses of an endpoint by those that its host reports.
+    pub(crate) fn on_addresses(&mut self, key: &ResourceKey, addresses: Vec<String>) {
+        let Some((key, peer)) = self.endpoints.get_key_value(key) else { return };
+
+        let mut peer = peer.clone();
+        peer.addresses = addresses.into();
+        self.replace_peer(Arc::clone(key), Some(peer), Vec::new());
+    }
+
+    /// Stores what an endpoint contributes now. `changes` are the matches that have begun or ended with it.
+    fn replace_peer(&mut self, key: Arc<ResourceKey>, now: Option<Peer>, changes: Vec<Match>) {
+        let before = self.endpoints.get(&key);
 
         // The sets whose selectors begin or cease to match gain or lose the endpoint.
         let touched: BTreeSet<SetId> = changes.iter().map(|change| change.selector.clone()).collect();
         for Change { selector, matches, .. } in changes {
             let Some(set) = self.sets.get_mut(&selector) else { continue };
-            match (matches, &before, &resource) {
+            match (matches, before, &now) {
                 (true, _, Some(new)) => set.contribute(new),
                 (false, Some(old), _) => set.withdraw(old),
                 _ => {}
@@ -108,7 +142,9 @@ impl IpSets {
         }
 
         // The sets whose selectors still match get its new addresses.
-        if let (Some(old), Some(new)) = (&before, &resource) {
+        if let (Some(old), Some(new)) = (before, &now)
+            && old != new
+        {
             let kept = self.index.matched_by(&key).filter(|set| !touched.contains(*set));
             for id in kept {
                 if let Some(set) = self.sets.get_mut(id) {
@@ -116,6 +152,23 @@ impl IpSets {
                 }
             }
         }
+
+        match now {
+            Some(peer) => self.endpoints.insert(key, peer),
+            None => self.endpoints.remove(&key),
+        };
+    }
+
+    /// Whether the cluster has this endpoint.
+    pub(crate) fn has_endpoint(&self, key: &ResourceKey) -> bool {
+        self.endpoints.contains_key(key)
+    }
+
+    /// Whether the cluster has any WorkloadEndpoint.
+    pub(crate) fn has_workloads(&self) -> bool {
+        let mut rest =
+            self.endpoints.range::<ResourceKey, _>(ResourceKey::global(Kind::WorkloadEndpoint, "")..);
+        rest.next().is_some_and(|(key, _)| key.kind == Kind::WorkloadEndpoint)
     }
 
     /// Sets the labels that endpoints inherit from a profile.
@@ -230,12 +283,13 @@ impl IpSets {
     /// Where each network set belongs, and the selectors of each shared set.
     fn placements(&self) -> (Placements, BTreeMap<SetId, Arc<[SetId]>>) {
         // A group has the network sets with the same labels.
-        let mut groups: BTreeMap<&Labels, Vec<&Arc<ResourceKey>>> = BTreeMap::new();
+        let mut groups: BTreeMap<&ItemLabels, Vec<&Arc<ResourceKey>>> = BTreeMap::new();
         for key in self.network_sets.keys() {
             if let Some(labels) = self.index.labels(key) {
                 groups.entry(labels).or_default().push(key);
             }
         }
+        let groups = groups.into_iter().map(|(labels, sets)| (labels.to_map(), sets)).collect_map();
 
         // A class has the groups that the same selectors match.
         let mut classes: BTreeMap<Vec<&SetId>, Vec<Group<'_>>> = BTreeMap::new();
@@ -276,13 +330,12 @@ impl IpSets {
     }
 
     /// Adds or removes the endpoints whose matches have changed.
-    fn apply(&mut self, changes: Vec<Change<SetId, Arc<ResourceKey>>>) {
+    fn apply(&mut self, changes: Vec<Match>) {
         for Change { selector, item, matches } in changes {
-            let (Some(set), Some(resource)) = (self.sets.get_mut(&selector), self.endpoints.get(&item))
-            else {
+            let (Some(set), Some(peer)) = (self.sets.get_mut(&selector), self.endpoints.get(&item)) else {
                 continue;
             };
-            if matches { set.contribute(resource) } else { set.withdraw(resource) }
+            if matches { set.contribute(peer) } else { set.withdraw(peer) }
         }
     }
 }
@@ -298,11 +351,11 @@ impl ActiveSet {
         ActiveSet { spec, members }
     }
 
-    fn contribute(&mut self, resource: &AnyResource) {
+    fn contribute(&mut self, peer: &Peer) {
         match &mut self.members {
-            Members::Addresses(members) => NetsChange::between(&[], addresses_of(resource)).apply(members),
+            Members::Addresses(members) => NetsChange::between(&[], &peer.addresses).apply(members),
             Members::NamedPorts { counts, elements } => {
-                for element in named_ports(&self.spec, resource) {
+                for element in named_ports(&self.spec, peer) {
                     let count = counts.entry(element).or_insert(0);
                     *count += 1;
                     if *count == 1 {
@@ -313,11 +366,11 @@ impl ActiveSet {
         }
     }
 
-    fn withdraw(&mut self, resource: &AnyResource) {
+    fn withdraw(&mut self, peer: &Peer) {
         match &mut self.members {
-            Members::Addresses(members) => NetsChange::between(addresses_of(resource), &[]).apply(members),
+            Members::Addresses(members) => NetsChange::between(&peer.addresses, &[]).apply(members),
             Members::NamedPorts { counts, elements } => {
-                for element in named_ports(&self.spec, resource) {
+                for element in named_ports(&self.spec, peer) {
                     let Some(count) = counts.get_mut(&element) else { continue };
                     *count -= 1;
                     if *count == 0 {
@@ -329,17 +382,13 @@ impl ActiveSet {
         }
     }
 
-    /// Replaces the members of a resource that matches before and after its change.
-    fn exchange(&mut self, old: &AnyResource, new: &AnyResource) {
+    /// Replaces the members of an endpoint that matches before and after its change.
+    fn exchange(&mut self, old: &Peer, new: &Peer) {
         match &mut self.members {
-            Members::Addresses(members) => {
-                NetsChange::between(addresses_of(old), addresses_of(new)).apply(members)
-            }
+            Members::Addresses(members) => NetsChange::between(&old.addresses, &new.addresses).apply(members),
             Members::NamedPorts { .. } => {
-                if addresses_of(old) != addresses_of(new) || ports_of(old) != ports_of(new) {
-                    self.contribute(new);
-                    self.withdraw(old);
-                }
+                self.contribute(new);
+                self.withdraw(old);
             }
         }
     }
@@ -367,49 +416,21 @@ pub(super) fn is_network_set(resource: &AnyResource) -> bool {
     NETWORK_SETS.contains(&resource.kind())
 }
 
+/// The networks of a network set.
 pub(super) fn addresses_of(resource: &AnyResource) -> &[String] {
     match resource {
-        AnyResource::HostEndpoint(endpoint) => &endpoint.spec.expected_ips,
-        AnyResource::WorkloadEndpoint(endpoint) => &endpoint.spec.ip_networks,
         AnyResource::GlobalNetworkSet(set) => &set.spec.nets,
         AnyResource::NetworkSet(set) => &set.spec.nets,
         _ => &[],
     }
 }
 
-/// Name, protocol and number of each named port.
-fn ports_of(resource: &AnyResource) -> Vec<(&str, Protocol, u16)> {
-    match resource {
-        AnyResource::HostEndpoint(endpoint) => {
-            endpoint.spec.ports.iter().map(|port| (port.name.as_str(), port.protocol, port.port)).collect()
-        }
-        AnyResource::WorkloadEndpoint(endpoint) => {
-            endpoint.spec.ports.iter().map(|port| (port.name.as_str(), port.protocol, port.port)).collect()
-        }
-        _ => Vec::new(),
+/// The members that an endpoint contributes to a set of named ports.
+fn named_ports(spec: &SetSpec, peer: &Peer) -> BTreeSet<Element> {
+    match spec {
+        SetSpec::NamedPorts { port, protocol, .. } => peer.named_ports(port, *protocol),
+        SetSpec::Addresses(_) => BTreeSet::new(),
     }
-}
-
-/// Each address of a resource with each port that has the wanted name and protocol.
-fn named_ports(spec: &SetSpec, resource: &AnyResource) -> BTreeSet<Element> {
-    let SetSpec::NamedPorts { port: wanted, protocol: only, .. } = spec else { return BTreeSet::new() };
-    let ports: Vec<(u8, u16)> = ports_of(resource)
-        .into_iter()
-        .map(|(name, protocol, port)| (name, protocol.number(), port))
-        .filter(|(name, protocol, _)| name == wanted && only.is_none_or(|only| only == *protocol))
-        .map(|(_, protocol, port)| (protocol, port))
-        .collect();
-    let addresses = addresses_of(resource).iter().filter_map(|text| parse_net(text));
-    addresses
-        .flat_map(|net| {
-            let address = net.addr();
-            ports.iter().map(move |(protocol, port)| Element::AddressPort {
-                address,
-                protocol: *protocol,
-                port: *port,
-            })
-        })
-        .collect()
 }
 
 /// The address family of a named port.
@@ -422,7 +443,9 @@ fn family(element: &Element) -> Family {
 
 #[cfg(test)]
 mod tests {
-    use appliance_resources::{EndpointPort, GlobalNetworkSet, HostEndpoint, NetworkSet, WorkloadEndpoint};
+    use appliance_resources::{
+        EndpointPort, GlobalNetworkSet, HostEndpoint, NetworkSet, Protocol, WorkloadEndpoint,
+    };
 
     use super::*;
 
@@ -432,7 +455,11 @@ mod tests {
 
     fn put(sets: &mut IpSets, resource: impl Into<AnyResource>) {
         let resource = resource.into();
-        sets.on_resource(&resource.key(), Some(Arc::new(resource)));
+        if is_network_set(&resource) {
+            sets.on_network_set(&resource.key(), Some(Arc::new(resource)));
+        } else {
+            sets.on_endpoint(&resource.key(), Some(&resource), None);
+        }
     }
 
     fn activate<const N: usize>(sets: &mut IpSets, wanted: [(SetId, SetSpec); N]) {
@@ -548,7 +575,7 @@ mod tests {
         endpoint.spec.ports.remove(0);
         put(&mut sets, endpoint.clone());
         assert_eq!(members(&mut sets, "web").len(), 2, "the other endpoint still has it");
-        sets.on_resource(&ResourceKey::global(Kind::HostEndpoint, "a"), None);
+        sets.on_endpoint(&ResourceKey::global(Kind::HostEndpoint, "a"), None, None);
         assert_eq!(members(&mut sets, "web"), ["192.0.2.1 . 6 . 8080"]);
     }
 }

@@ -8,7 +8,9 @@
 //! with that label. A changed item is tested only against selectors that need one of its labels, or none.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use appliance_resources::compact::CollectMap;
 use appliance_resources::{Labels, Restriction, Selector};
 
 /// A match that started or ended.
@@ -30,18 +32,23 @@ pub(crate) struct LabelIndex<S, I> {
     selectors: BTreeMap<S, (Selector, RequiredLabel)>,
     items: BTreeMap<I, Item<S>>,
     parents: BTreeMap<String, Parent<I>>,
-    items_by_label: BTreeMap<String, BTreeMap<String, BTreeSet<I>>>,
+    items_by_label: BTreeMap<Arc<str>, BTreeMap<Arc<str>, BTreeSet<I>>>,
     selectors_by_label: BTreeMap<String, LabelSelectors<S>>,
     selectors_without_label: BTreeSet<S>,
 }
 
 #[derive(Clone, Debug)]
 struct Item<S> {
-    own: Labels,
+    /// `None` if the item inherits no label, so that its own labels are the effective ones.
+    own: Option<ItemLabels>,
     parents: Vec<String>,
-    effective: Labels,
+    effective: ItemLabels,
     matched: BTreeSet<S>,
 }
+
+/// The labels of an item, sorted by name. All items share the texts, so this needs a fifth of the memory of a map.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ItemLabels(Box<[(Arc<str>, Arc<str>)]>);
 
 #[derive(Clone, Debug)]
 struct Parent<I> {
@@ -93,7 +100,11 @@ impl<S: Ord + Clone, I: Ord + Clone> LabelIndex<S, I> {
         let after: BTreeSet<I> = self
             .candidates(&required_label)
             .into_iter()
-            .filter(|item| self.items.get(item).is_some_and(|item| selector.matches(&item.effective)))
+            .filter(|item| {
+                self.items
+                    .get(item)
+                    .is_some_and(|item| selector.matches_with(&|name| item.effective.get(name)))
+            })
             .collect();
         self.link_selector(&id, selector, required_label);
 
@@ -111,7 +122,10 @@ impl<S: Ord + Clone, I: Ord + Clone> LabelIndex<S, I> {
 
     /// Adds an item, or replaces its labels and parents.
     pub(crate) fn set_item(&mut self, id: I, own: Labels, parents: Vec<String>) -> Vec<Change<S, I>> {
-        if self.items.get(&id).is_some_and(|item| item.own == own && item.parents == parents) {
+        if self.items.get(&id).is_some_and(|item| {
+            item.own().iter().eq(own.iter().map(|(name, value)| (&**name, &**value)))
+                && item.parents == parents
+        }) {
             return Vec::new();
         }
         let matched = self.unlink_item(&id);
@@ -135,7 +149,10 @@ impl<S: Ord + Clone, I: Ord + Clone> LabelIndex<S, I> {
         let mut changes = Vec::new();
         for child in children {
             // Removed and added again, because its effective labels decide where it is listed.
-            let Some(Item { own, parents, .. }) = self.items.get(&child).cloned() else { continue };
+            let Some(item) = self.items.get(&child) else { continue };
+            let own = item.own().to_map();
+            let parents = item.parents.clone();
+
             let matched = self.unlink_item(&child);
             changes.extend(self.link_item(child, own, parents, matched));
         }
@@ -148,7 +165,7 @@ impl<S: Ord + Clone, I: Ord + Clone> LabelIndex<S, I> {
     }
 
     /// The labels of an item, with those that it inherits.
-    pub(crate) fn labels(&self, item: &I) -> Option<&Labels> {
+    pub(crate) fn labels(&self, item: &I) -> Option<&ItemLabels> {
         self.items.get(item).map(|item| &item.effective)
     }
 
@@ -165,10 +182,11 @@ impl<S: Ord + Clone, I: Ord + Clone> LabelIndex<S, I> {
         }
 
         let effective = self.effective(&own, &parents);
-        for (name, value) in &effective {
-            let values = self.items_by_label.entry(name.clone()).or_default();
-            values.entry(value.clone()).or_default().insert(id.clone());
-        }
+        let listed =
+            ItemLabels(effective.iter().map(|(name, value)| self.list_item(&id, name, value)).collect());
+        let own = (own.len() < effective.len()).then(|| {
+            ItemLabels(listed.0.iter().filter(|(name, _)| own.contains_key(&**name)).cloned().collect())
+        });
 
         let after = self.selectors_for(&effective);
         let stopped = before.difference(&after).map(|selector| (selector.clone(), false));
@@ -177,8 +195,20 @@ impl<S: Ord + Clone, I: Ord + Clone> LabelIndex<S, I> {
             .chain(started)
             .map(|(selector, matches)| Change { selector, item: id.clone(), matches })
             .collect();
-        self.items.insert(id, Item { own, parents, effective, matched: after });
+        self.items.insert(id, Item { own, parents, effective: listed, matched: after });
         changes
+    }
+
+    /// Lists an item under one label. Returns the shared texts of that label.
+    fn list_item(&mut self, id: &I, name: &str, value: &str) -> (Arc<str>, Arc<str>) {
+        let of_name = self.items_by_label.entry(name.into());
+        let name = Arc::clone(of_name.key());
+
+        let of_value = of_name.or_default().entry(value.into());
+        let value = Arc::clone(of_value.key());
+
+        of_value.or_default().insert(id.clone());
+        (name, value)
     }
 
     /// Removes an item from every list and returns the selectors that matched it.
@@ -191,7 +221,7 @@ impl<S: Ord + Clone, I: Ord + Clone> LabelIndex<S, I> {
             self.remove_unused_parent(name);
         }
 
-        for (name, value) in &item.effective {
+        for (name, value) in &item.effective.0 {
             let Some(values) = self.items_by_label.get_mut(name) else { continue };
             if let Some(items) = values.get_mut(value) {
                 items.remove(id);
@@ -242,14 +272,14 @@ impl<S: Ord + Clone, I: Ord + Clone> LabelIndex<S, I> {
 
     /// The items that have the required label.
     fn candidates(&self, required_label: &RequiredLabel) -> BTreeSet<I> {
-        let items_with = |name: &String| self.items_by_label.get(name).into_iter();
+        let items_with = |name: &String| self.items_by_label.get(name.as_str()).into_iter();
         match required_label {
             RequiredLabel::None => self.items.keys().cloned().collect(),
             RequiredLabel::Present(name) => {
                 items_with(name).flat_map(BTreeMap::values).flatten().cloned().collect()
             }
             RequiredLabel::Values(name, values) => items_with(name)
-                .flat_map(|known| values.iter().filter_map(|value| known.get(value)))
+                .flat_map(|known| values.iter().filter_map(|value| known.get(value.as_str())))
                 .flatten()
                 .cloned()
                 .collect(),
@@ -315,6 +345,27 @@ impl<S: Ord + Clone, I: Ord + Clone> LabelIndex<S, I> {
         if at.present.is_empty() && at.values.is_empty() {
             self.selectors_by_label.remove(name);
         }
+    }
+}
+
+impl<S> Item<S> {
+    fn own(&self) -> &ItemLabels {
+        self.own.as_ref().unwrap_or(&self.effective)
+    }
+}
+
+impl ItemLabels {
+    pub(crate) fn to_map(&self) -> Labels {
+        self.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect_map()
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().map(|(name, value)| (&**name, &**value))
+    }
+
+    fn get(&self, name: &str) -> Option<&str> {
+        let position = self.0.binary_search_by(|(other, _)| (**other).cmp(name)).ok()?;
+        Some(&self.0[position].1)
     }
 }
 

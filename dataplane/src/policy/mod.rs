@@ -14,6 +14,8 @@
 //! chooses the network sets that are stored once for all selectors, and `set_cost` tells the API what they cost. `blocks` has the
 //! network sets that are blocked on all hosts. `relevance` tells the API for which hosts a change can give another result.
 //!
+//! Of another node, the calculator keeps only the labels and the `peer` of each endpoint, so that a device can be part of a large fleet.
+//!
 //! The result depends on the current resources, interfaces and `bindings` only, not on the order of the updates. Members of IP sets change
 //! incrementally, because a set can have 100,000. A changed policy is parsed (`parsed`), and replaces its earlier version in the lists
 //! that have it (`selected`). It costs nothing more if it selects no endpoint of this node.
@@ -43,6 +45,7 @@ mod label_index;
 mod local_endpoints;
 mod node_policy;
 mod parsed;
+mod peer;
 pub(crate) mod policy_list;
 mod policy_resolver;
 mod policy_sorter;
@@ -65,7 +68,7 @@ use std::sync::Arc;
 use appliance_host::interfaces::Interfaces;
 use appliance_resources::blocks::applies_to;
 use appliance_resources::nat::admission::{self, Keys};
-use appliance_resources::node_configuration::is_for_other_node;
+use appliance_resources::node_configuration::is_setting_of_other_node;
 use appliance_resources::{
     AnyResource, EntityRule, InterfaceAddresses, Kind, PolicySpec, Refusal, ResourceKey, Selector,
 };
@@ -74,13 +77,13 @@ use crate::nft::{ByFamily, Set};
 use crate::policy::active_policies::ActivePolicies;
 use crate::policy::bindings::Bindings;
 use crate::policy::blocks::Blocks;
+use crate::policy::effective_labels::node_of;
 use crate::policy::host_addresses::HostAddresses;
 use crate::policy::inputs::{Inputs, POLICIES, ResourceChange, StoredResource};
 use crate::policy::ip_sets::IpSets;
 use crate::policy::local_endpoints::LocalEndpoints;
 use crate::policy::node_policy::{NodePolicy, NodePolicyInputs};
 use crate::policy::profiles::Profiles;
-use crate::policy::relevance::node_of;
 use crate::policy::rule_scanner::{policy_selector, positive_selector};
 
 pub use crate::policy::desired::{Desired, DesiredReport, SetId, Settings, Structure};
@@ -142,7 +145,7 @@ impl Calculator {
     pub fn new(node: &str) -> Calculator {
         Calculator {
             node: node.to_owned(),
-            inputs: Inputs::default(),
+            inputs: Inputs::new(node),
             endpoints: BTreeMap::new(),
             policies: ActivePolicies::default(),
             profiles: Profiles::default(),
@@ -164,6 +167,10 @@ impl Calculator {
     pub fn on_update(&mut self, update: Update) {
         let (key, resource, ban) = match update {
             Update::Set(resource) => (resource.key(), Some(*resource), None),
+            Update::Encoded { key, value, decode } => {
+                let resource = decode(&key, &value);
+                (key, resource, None)
+            }
             Update::Ban { name, ban } => (ResourceKey::global(Kind::GlobalNetworkSet, name), None, Some(ban)),
             Update::NoBans => {
                 self.changed = self.changed.max(Changed::Members);
@@ -233,8 +240,7 @@ impl Calculator {
                 self.on_profile(&change.key.name, stored.as_deref(), usable.is_some());
                 Changed::Structure
             }
-            Kind::Node if change.key.name != self.node => Changed::Nothing,
-            Kind::FelixConfiguration if is_for_other_node(&change.key.name, &self.node) => Changed::Nothing,
+            _ if is_setting_of_other_node(&change.key, &self.node) => Changed::Nothing,
             Kind::Node | Kind::Tier | Kind::FelixConfiguration | Kind::ClusterAccess | Kind::NatPolicy => {
                 Changed::Structure
             }
@@ -314,7 +320,7 @@ impl Calculator {
         self.if_changed(Desired { structure, sets, report, notices })
     }
 
-    /// The object with this key, unless it is a policy.
+    /// The object with this key, unless it is a policy, or belongs to another node.
     pub(crate) fn object(&self, key: &ResourceKey) -> Option<&AnyResource> {
         self.inputs.get(key)
     }
@@ -330,6 +336,7 @@ impl Calculator {
             node: &self.node,
             inputs: &self.inputs,
             endpoints: &self.endpoints,
+            has_workloads: self.ip_sets.has_workloads(),
             policies: &mut self.policies,
             profiles: &self.profiles,
             interfaces: self.interfaces.as_ref()?,
@@ -391,8 +398,8 @@ impl Calculator {
 
     /// Updates the IP sets that contain the endpoints of `node`, after it has reported its addresses.
     fn on_addresses(&mut self, node: &str, interfaces: InterfaceAddresses) {
-        for (key, endpoint) in self.host_addresses.on_report(node, interfaces) {
-            self.ip_sets.on_resource(&key, Some(endpoint));
+        for (key, addresses) in self.host_addresses.on_report(node, interfaces) {
+            self.ip_sets.on_addresses(&key, addresses);
             self.changed = self.changed.max(Changed::Members);
         }
     }
@@ -403,8 +410,13 @@ impl Calculator {
         stored: Option<Arc<AnyResource>>,
         is_valid: bool,
     ) -> Changed {
-        let with_addresses = self.host_addresses.on_endpoint(key, stored.clone());
-        self.ip_sets.on_resource(key, with_addresses);
+        if stored.is_none() && !self.ip_sets.has_endpoint(key) {
+            return Changed::Nothing;
+        }
+
+        let had_workloads = self.ip_sets.has_workloads();
+        let reported = self.host_addresses.on_endpoint(key, stored.as_deref());
+        self.ip_sets.on_endpoint(key, stored.as_deref(), reported);
 
         // An invalid WorkloadEndpoint counts as missing, which closes its interface. An invalid HostEndpoint must stay, because its
         // interface would be open without it.
@@ -427,8 +439,8 @@ impl Calculator {
         };
 
         // The first and the last workload endpoint of the cluster change the rules of every node.
-        let is_only_one = key.kind == Kind::WorkloadEndpoint && self.inputs.count(key.kind) < 2;
-        if is_local || is_only_one { Changed::Structure } else { Changed::Members }
+        let is_first_or_last = had_workloads != self.ip_sets.has_workloads();
+        if is_local || is_first_or_last { Changed::Structure } else { Changed::Members }
     }
 
     /// Passes a block to `blocks`, and any other network set to `ip_sets`. No selector matches a block.
@@ -441,7 +453,7 @@ impl Calculator {
 
         let [before, now] = versions.map(|version| version.filter(|set| set.block().is_none()));
         if before.or(now).is_some() {
-            self.ip_sets.on_resource(&change.key, now.cloned());
+            self.ip_sets.on_network_set(&change.key, now.cloned());
         }
     }
 

@@ -50,6 +50,8 @@ pub(crate) struct NodePolicyInputs<'a> {
     pub(crate) inputs: &'a Inputs,
     /// The endpoints of this node, of both kinds.
     pub(crate) endpoints: &'a BTreeMap<ResourceKey, Arc<AnyResource>>,
+    /// Whether any node has a WorkloadEndpoint.
+    pub(crate) has_workloads: bool,
     pub(crate) policies: &'a mut ActivePolicies,
     pub(crate) profiles: &'a Profiles,
     pub(crate) interfaces: &'a Interfaces,
@@ -95,7 +97,7 @@ impl NodePolicyInputs<'_> {
         let structure = &mut node_policy.structure;
         structure.endpoints =
             resolved.into_iter().map(|(key, resolved)| (key.clone(), resolved.endpoint)).collect();
-        structure.has_workloads = self.inputs.count(Kind::WorkloadEndpoint) > 0;
+        structure.has_workloads = self.has_workloads;
         structure.settings = settings;
         structure.cluster_access =
             self.inputs.of_kind(Kind::ClusterAccess).find_map(|(_, object)| match object {

@@ -15,7 +15,7 @@ use appliance_resources::node_configuration::is_for_other_node;
 use appliance_resources::protection::Outgoing;
 use appliance_resources::{Action, AnyResource, Kind, Labels, ResourceKey, Selector};
 
-use crate::policy::effective_labels::{labels_of, profiles_of};
+use crate::policy::effective_labels::{labels_of, node_of, profiles_of};
 use crate::policy::ip_sets::is_network_set;
 use crate::policy::rule_scanner::{policy_selector, scan};
 
@@ -227,15 +227,6 @@ impl<'a> Relevance<'a> {
 
     fn named(&self, is_wanted: impl Fn(&str) -> bool) -> HostNames<'a> {
         self.hosts.iter().copied().filter(|host| is_wanted(host)).collect()
-    }
-}
-
-/// The node of an endpoint.
-pub(super) fn node_of(resource: &AnyResource) -> Option<&str> {
-    match resource {
-        AnyResource::HostEndpoint(endpoint) => Some(&endpoint.spec.node),
-        AnyResource::WorkloadEndpoint(endpoint) => Some(&endpoint.spec.node),
-        _ => None,
     }
 }
 

@@ -15,7 +15,7 @@ use appliance_resources::{AnyResource, Labels, Selector};
 use crate::policy::desired::SetId;
 use crate::policy::effective_labels::{labels_of, profiles_of};
 use crate::policy::ip_sets::{addresses_of, is_network_set};
-use crate::policy::label_index::LabelIndex;
+use crate::policy::label_index::{ItemLabels, LabelIndex};
 use crate::policy::parsed::{Policy, Prepared, prepare_profile};
 use crate::policy::rule_scanner::SetSpec;
 use crate::policy::shared_sets::{self, Group, LOOKUP_COST};
@@ -161,7 +161,7 @@ pub fn cost(objects: &[Arc<SetUse>], may_continue: &dyn Fn() -> bool) -> Cost {
             matches += sets.len();
             copies += networks;
         }
-        let labels = index.labels(&only_item).cloned().unwrap_or_default();
+        let labels = index.labels(&only_item).map(ItemLabels::to_map).unwrap_or_default();
         *classes.entry(matched).or_default().entry(labels).or_default() += networks;
     }
 

@@ -466,6 +466,7 @@ fn result_of(updates: &[Update], delivery: Delivery, before: &Interfaces, after:
             Update::Ban { name, .. } => {
                 current.insert(ResourceKey::global(Kind::GlobalNetworkSet, name), update.clone())
             }
+            Update::Encoded { key, .. } => current.insert(key.clone(), update.clone()),
             Update::Deleted(key) => current.remove(key),
             Update::NoBans | Update::KeptBans(_) => unreachable!("the generator deletes bans one by one"),
             // No resource has this key.

@@ -204,7 +204,7 @@ impl TrialCalculation {
     fn overrides(&self, update: &Update) -> bool {
         match update {
             Update::Set(resource) => self.keys.contains(&resource.key()),
-            Update::Deleted(key) => self.keys.contains(key),
+            Update::Deleted(key) | Update::Encoded { key, .. } => self.keys.contains(key),
             Update::Ban { name, .. } => {
                 self.keys.contains(&ResourceKey::global(Kind::GlobalNetworkSet, name))
             }

@@ -67,6 +67,8 @@ pub(super) struct Topology {
     sites: Vec<Site>,
     /// The positions of the sites with an address.
     by_address: BTreeMap<IpAddr, Vec<usize>>,
+    /// The positions of the sites of a node.
+    by_node: BTreeMap<String, Vec<usize>>,
     /// The named interfaces of each node, except for those of workloads.
     interfaces: BTreeMap<String, BTreeSet<String>>,
     /// The networks of the guest bridges of each node that is not restricted.
@@ -316,6 +318,7 @@ impl Topology {
             interfaces.insert(name.to_owned());
         }
         self.by_address.entry(address).or_default().push(self.sites.len());
+        self.by_node.entry(node.to_owned()).or_default().push(self.sites.len());
         let interface = interface.map(str::to_owned);
         self.sites.push(Site {
             node: node.to_owned(),
@@ -342,10 +345,14 @@ impl Topology {
         self.by_address.get(&address).into_iter().flatten().map(|position| &self.sites[*position])
     }
 
+    /// The addresses of a node and of its workloads.
+    fn all_of_node(&self, node: &str) -> impl Iterator<Item = &Site> {
+        self.by_node.get(node).into_iter().flatten().map(|position| &self.sites[*position])
+    }
+
     /// The addresses of a node itself. Those of its endpoints are preferred, because their interface is known.
     pub(super) fn of_node(&self, node: &str) -> Vec<&Site> {
-        let mut own: Vec<&Site> =
-            self.sites.iter().filter(|site| site.node == node && !site.is_workload).collect();
+        let mut own: Vec<&Site> = self.all_of_node(node).filter(|site| !site.is_workload).collect();
         prefer(&mut own, |site| !site.is_internal);
         prefer(&mut own, |site| site.interface.is_some());
         if own.iter().any(|site| site.known == Known::AsEndpoint) {
@@ -385,16 +392,15 @@ impl Topology {
     pub(super) fn has_interface(&self, node: &str, name: &str) -> bool {
         self.interfaces(node).any(|known| known == name)
             || self.network(node).is_some_and(|network| network.interfaces.contains_key(name))
-            || self.sites.iter().any(|site| site.node == node && site.interface.as_deref() == Some(name))
+            || self.all_of_node(node).any(|site| site.interface.as_deref() == Some(name))
     }
 
     /// What the evaluator needs to know about a node.
     pub(super) fn host(&self, node: &str) -> Host {
         let mut interfaces: BTreeMap<String, Vec<IpAddr>> =
             self.interfaces(node).map(|interface| (interface.to_owned(), Vec::new())).collect_map();
-        let is_own =
-            |site: &&Site| site.node == node && matches!(site.known, Known::AsEndpoint | Known::AsMember);
-        for site in self.sites.iter().filter(is_own) {
+        let is_own = |site: &&Site| matches!(site.known, Known::AsEndpoint | Known::AsMember);
+        for site in self.all_of_node(node).filter(is_own) {
             let interface = site.interface.clone().unwrap_or_else(|| ANY_INTERFACE.to_owned());
             // An endpoint can name addresses that its interface does not have at present.
             let reported = self.reported.of_interface(node, &interface);
