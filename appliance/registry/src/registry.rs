@@ -81,6 +81,13 @@ impl Registry {
         }
     }
 
+    /// The registry of a restricted host, which saves memory rather than time.
+    #[must_use]
+    pub fn on_restricted_host(mut self) -> Registry {
+        self.policy.is_on_restricted_host = true;
+        self
+    }
+
     pub fn local_rules(&self) -> &LocalRules {
         &self.local_rules
     }

@@ -8,6 +8,7 @@ use std::ffi::c_int;
 use std::time::Duration;
 
 /// The parameters in `malloc.h`.
+const M_MXFAST: c_int = 1;
 const M_TRIM_THRESHOLD: c_int = -1;
 const M_MMAP_THRESHOLD: c_int = -3;
 const M_ARENA_MAX: c_int = -8;
@@ -22,6 +23,8 @@ const TRIMMED_BYTES: c_int = 1024 * 1024;
 const TRIM_INTERVAL: Duration = Duration::from_secs(5);
 /// Less growth is not worth a trim, which searches the heap for some milliseconds.
 const GROWTH_KILOBYTES: u64 = 4 * 1024;
+/// A small heap is searched quickly, so growth by one of this many parts is enough.
+const GROWTH_PARTS: u64 = 8;
 
 // SAFETY: these are glibc's signatures. The functions take no pointer, lock the allocator, and ignore invalid values.
 #[expect(unsafe_code, reason = "no safe crate has this function")]
@@ -39,6 +42,12 @@ pub(crate) fn configure() {
     mallopt(M_ARENA_MAX, processors.try_into().unwrap_or(c_int::MAX));
 }
 
+/// Switches off the *fast bins*, for a host that has little memory and serves few requests. They keep freed blocks apart, so later values
+/// are scattered over the pages that a large write has used, and a trim cannot return these pages.
+pub(super) fn prefer_compact_heap() {
+    mallopt(M_MXFAST, 0);
+}
+
 /// Returns the free pages inside of the heap after each growth, such as by a listing of 10,000 rules. Runs until it is aborted.
 pub(super) async fn trim_after_growth() {
     let (mut size_after_trim, mut was_growing) = (0, false);
@@ -47,7 +56,7 @@ pub(super) async fn trim_after_growth() {
         let heap = heap_kilobytes();
         // The heap can also shrink by itself.
         size_after_trim = heap.min(size_after_trim);
-        let is_growing = heap > size_after_trim + GROWTH_KILOBYTES;
+        let is_growing = heap > size_after_trim + GROWTH_KILOBYTES.min(size_after_trim / GROWTH_PARTS);
 
         // Trim once more after the growth has stopped, because the work that caused it may have freed its memory only since the last trim.
         if is_growing || was_growing {

@@ -155,6 +155,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
 
     // Start the enforcement of the stored policy.
     let registry = Registry::new(member.raft.clone(), member.reader.clone());
+    let registry = if cluster.restricted { registry.on_restricted_host() } else { registry };
     registry.local_rules().open(&config.run_dir);
     let tracer = LocalTracer::new(&identity.node_name);
     let boot_folders = BootFolders::default();
@@ -356,7 +357,12 @@ async fn start_member(
     listeners: &mut Listeners,
     tasks: &mut Tasks,
 ) -> Result<(Member, ClusterHandle), BoxError> {
-    let open = OpenMember::open(&config.raft(), data_dir, identity).await?;
+    let saves_memory = is_restricted(data_dir);
+    if saves_memory {
+        super::allocator::prefer_compact_heap();
+    }
+
+    let open = OpenMember::open(&config.raft(), data_dir, identity, saves_memory).await?;
     let keyring = Arc::new(open_keyring(data_dir, identity, addresses, &open.reader())?);
     let reports = NodeReports::new(&config.run_dir, identity.member_id);
     let options = MemberOptions {

@@ -224,6 +224,10 @@ impl HistoryGuard {
         self.applied.borrow().contradict(&self.store, changes_per_list)
     }
 
+    pub(crate) fn node_name(&self) -> &str {
+        &self.node_name
+    }
+
     /// Records that the list at `revision` is passed on. The list has the effect of changes for which no event arrives, so these are read
     /// from the history.
     pub(crate) fn on_list(&mut self, revision: Revision, updates: &[Update]) -> Result<(), Fatal> {
@@ -397,7 +401,8 @@ impl HistoryGuard {
                     }
                     _ => {}
                 },
-                Update::Deleted(key) if key.kind == Kind::HostEndpoint => {
+                // Only the endpoints of other hosts stay encoded.
+                Update::Deleted(key) | Update::Encoded { key, .. } if key.kind == Kind::HostEndpoint => {
                     drop(self.endpoints.remove(&key.name))
                 }
                 Update::Deleted(key) if *key == settings => self.ssh = Ssh::default(),

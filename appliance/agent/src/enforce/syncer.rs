@@ -96,7 +96,7 @@ impl Syncer {
         let raft = registry.raft().clone();
         let reader = registry.reader().clone();
         let trials = TrialEvents::new((raft.clone(), reader.clone()));
-        let translator = Translator::default();
+        let translator = Translator::new(guard.node_name());
         Syncer {
             raft,
             reader,
@@ -328,7 +328,7 @@ impl Syncer {
 
     /// Converts events, and tells the guard about them. `can_wait` says that a power cut may lose them.
     fn translate(&mut self, events: &[Arc<Event>], can_wait: bool) -> Result<Vec<Update>, Fatal> {
-        let updates = Vec::from_iter(events.iter().filter_map(|event| self.translator.on_event(event)));
+        let updates = self.translator.on_events(events);
 
         self.guard.on_events(events, &updates, can_wait)?;
         Ok(updates)

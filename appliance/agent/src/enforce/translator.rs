@@ -12,8 +12,12 @@ use appliance_cluster::records::reported_addresses;
 use appliance_dataplane::Update;
 use appliance_registry::bans;
 use appliance_registry::stored::{Unreadable, decode, is_enforced};
-use appliance_resources::{InterfaceAddresses, Refusal, ResourceKey};
+use appliance_resources::node_configuration::is_setting_of_other_node;
+use appliance_resources::{AnyResource, InterfaceAddresses, Refusal, ResourceKey};
 use appliance_storage::{Event, Key, Record};
+
+/// In a message with more updates, the further policies and objects of other hosts stay encoded.
+const DECODED_MAX: usize = 128;
 
 /// Objects that the dataplane did not receive, because they could not be decoded.
 pub(crate) type Refusals = BTreeMap<ResourceKey, Refusal>;
@@ -21,6 +25,8 @@ pub(crate) type Refusals = BTreeMap<ResourceKey, Refusal>;
 /// Converts records to updates. Remembers the keys of the objects that the dataplane has, and the refused objects.
 #[derive(Default)]
 pub(crate) struct Translator {
+    /// The name of this host.
+    node: String,
     /// The keys of the objects that the dataplane has, except the bans, which are too many. The keys share their memory with those of the
     /// store.
     passed_on: BTreeSet<Key>,
@@ -32,6 +38,10 @@ pub(crate) struct Translator {
 }
 
 impl Translator {
+    pub(crate) fn new(node: &str) -> Translator {
+        Translator { node: node.to_owned(), ..Translator::default() }
+    }
+
     /// Returns an update for each record, and a deletion for each earlier object that no longer exists.
     pub(crate) fn on_list(&mut self, records: impl IntoIterator<Item = impl Borrow<Record>>) -> Vec<Update> {
         let mut missing = std::mem::take(&mut self.passed_on);
@@ -51,7 +61,8 @@ impl Translator {
             }
             let Some(key) = resource_key(&record.key) else { continue };
             missing.remove(&record.key);
-            updates.push(self.set(key, record));
+            let update = self.set(key, record);
+            self.push(&mut updates, update, Some(record));
         }
 
         updates.extend(missing.iter().filter_map(resource_key).map(Update::Deleted));
@@ -73,6 +84,42 @@ impl Translator {
         // The bans come last, because the other updates remove the earlier bans, and the sets that have become bans.
         bans.splice(..0, others);
         bans
+    }
+
+    /// Returns an update for each event that concerns the dataplane.
+    pub(crate) fn on_events(&mut self, events: &[Arc<Event>]) -> Vec<Update> {
+        let mut updates = Vec::with_capacity(events.len());
+        for event in events {
+            if let Some(update) = self.on_event(event) {
+                self.push(&mut updates, update, event.after.as_ref());
+            }
+        }
+        updates
+    }
+
+    /// Adds an update to a message. In a long message, an object that the dataplane does not keep whole is replaced by its record.
+    fn push(&self, updates: &mut Vec<Update>, update: Update, record: Option<&Record>) {
+        let update = match (update, record) {
+            (Update::Set(object), Some(record))
+                if updates.len() >= DECODED_MAX && !self.is_kept_whole(&object) =>
+            {
+                Update::Encoded {
+                    key: object.key(),
+                    value: Arc::clone(&record.value),
+                    decode: |key, value| decode(key, value).ok(),
+                }
+            }
+            (update, _) => update,
+        };
+        updates.push(update);
+    }
+
+    fn is_kept_whole(&self, object: &AnyResource) -> bool {
+        match object {
+            AnyResource::HostEndpoint(endpoint) => endpoint.spec.node == self.node,
+            AnyResource::WorkloadEndpoint(endpoint) => endpoint.spec.node == self.node,
+            _ => object.policy().is_none() && !is_setting_of_other_node(&object.key(), &self.node),
+        }
     }
 
     /// The update for one event. `None` if its record does not concern the dataplane.
@@ -193,6 +240,9 @@ mod tests {
     fn text(updates: &[Update]) -> Vec<String> {
         let line = |update: &Update| match update {
             Update::Set(resource) => format!("+{}", resource.meta().name),
+            Update::Encoded { key, value, decode } => {
+                format!("encoded {}", decode(key, value).unwrap().meta().name)
+            }
             Update::Ban { name, .. } => format!("+{name}"),
             Update::Deleted(key) => format!("-{}", key.name),
             Update::NoBans => "no bans".to_owned(),
@@ -215,6 +265,23 @@ mod tests {
         assert_eq!(text(&translator.on_list([good("a"), good("b")])), ["+a", "+b"]);
         assert_eq!(text(&translator.on_list([good("b"), good("c")])), ["+b", "+c", "-a"]);
         assert_eq!(text(&translator.on_list([good("b"), good("c")])), ["+b", "+c"], "only once");
+    }
+
+    #[test]
+    fn long_message_has_only_the_objects_of_this_host_decoded() {
+        let mut records = Vec::from_iter((0..DECODED_MAX).map(|number| good(&format!("e{number}"))));
+        records.push(good("other"));
+        records.push(record("own", json!({"node": "n2", "interfaceName": "eth0"})));
+        records.push(record("invalid", json!("no spec")));
+        let events = Vec::from_iter(records.iter().cloned().map(set));
+
+        for is_list in [false, true] {
+            let mut translator = Translator::new("n2");
+            let updates = if is_list { translator.on_list(&records) } else { translator.on_events(&events) };
+
+            assert_eq!(text(&updates[DECODED_MAX..]), ["encoded other", "+own", "-invalid"]);
+            assert_eq!(translator.refusals.len(), 1);
+        }
     }
 
     #[test]

@@ -106,11 +106,12 @@ pub struct OpenMember {
 }
 
 impl OpenMember {
-    /// Opens both concurrently. This may take long after a power failure.
+    /// Opens both concurrently. This may take long after a power failure. With `saves_memory`, the store has small caches.
     pub async fn open(
         settings: &RaftSettings,
         data_dir: &DataDir,
         identity: &NodeIdentity,
+        saves_memory: bool,
     ) -> Result<OpenMember, MemberError> {
         let log = data_dir.join(layout::WAL);
         if identity.has_log && !log.is_dir() {
@@ -118,6 +119,7 @@ impl OpenMember {
         }
 
         let (path, cluster) = (data_dir.join(layout::STORE), Some(identity.store_cluster()));
+        let options = if saves_memory { StoreOptions::with_small_caches() } else { StoreOptions::default() };
         let store = spawn_blocking(move || {
             let store = Store::open(
                 &path,
@@ -125,7 +127,7 @@ impl OpenMember {
                     cluster,
                     is_cached: |key| !ban_key::has_owner(key.as_bytes()),
                     is_short_lived: |key, value| ban_key::is_timed_ban(key.as_bytes(), value),
-                    ..StoreOptions::default()
+                    ..options
                 },
             )?;
             if let Some(repair) = store.repair() {

@@ -3,7 +3,7 @@
 //!
 //! | copy | for | lifetime |
 //! |---|---|---|
-//! | complete | requests and writes | [`KEPT`] after the last request |
+//! | complete | requests and writes | [`KEPT`] after the last request, or [`KEPT_ON_RESTRICTED_HOST`] |
 //! | of this host | the recorder of traffic | while the recorder holds it |
 //! | temporary | a search for denied connections | only that search, because it also runs on replicas, which have little memory |
 
@@ -27,6 +27,9 @@ use crate::history::History;
 /// because each write needs it.
 const KEPT: Duration = Duration::from_secs(600);
 
+/// A restricted host has little memory, and writes no policy. It keeps the copy only for the further requests of the same command.
+pub(super) const KEPT_ON_RESTRICTED_HOST: Duration = Duration::from_secs(3);
+
 /// How often a member prepares the changes that other members have accepted.
 const PREPARE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -39,6 +42,7 @@ pub(crate) struct PolicyCache {
     copies: Arc<std::sync::Mutex<Copies>>,
     /// The index of the bans, which the copies leave out.
     pub(crate) bans: Bans,
+    pub(crate) is_on_restricted_host: bool,
 }
 
 /// The copies from which a new one can start.
@@ -84,9 +88,11 @@ impl PolicyCache {
 
         self.copies().complete = Arc::downgrade(&cached);
         // If no policy was kept, no task waits to release it, so start one.
-        match kept.replace(Kept { cached: cached.clone(), until: Instant::now() + KEPT }) {
+        let until = Instant::now() + if self.is_on_restricted_host { KEPT_ON_RESTRICTED_HOST } else { KEPT };
+        match kept.replace(Kept { cached: cached.clone(), until }) {
             None => {
-                tokio::spawn(release_when_idle(Arc::downgrade(&self.kept)));
+                let serves_writes = !self.is_on_restricted_host;
+                tokio::spawn(release_when_idle(Arc::downgrade(&self.kept), until, serves_writes));
             }
             Some(earlier) => release(earlier.cached),
         }
@@ -163,14 +169,16 @@ pub fn release(cached: Arc<CachedPolicy>) {
     }
 }
 
-/// Drops the kept policy once no request has used it for [`KEPT`], unless it has PolicyTests.
-async fn release_when_idle(cache: Weak<Mutex<Option<Kept>>>) {
-    let mut next_check = Some(Instant::now() + KEPT);
+/// Drops the kept policy once no request has used it for its time, unless writes need it for the PolicyTests.
+async fn release_when_idle(cache: Weak<Mutex<Option<Kept>>>, first_check: Instant, serves_writes: bool) {
+    let is_for_tests = |kept: &Kept| serves_writes && policy_tests::count(&kept.cached.policy) > 0;
+
+    let mut next_check = Some(first_check);
     while let Some(checked_at) = next_check {
         tokio::time::sleep_until(checked_at).await;
         let Some(cache) = cache.upgrade() else { return };
         let mut kept = cache.lock().await;
-        kept.take_if(|kept| kept.until <= checked_at && policy_tests::count(&kept.cached.policy) == 0);
+        kept.take_if(|kept| kept.until <= checked_at && !is_for_tests(kept));
 
         // A policy that is still there was used in the meantime, or has tests.
         next_check =

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`prepared`] | reads the policy of one revision, and applies changes that are not stored |
 //! | [`host_policy`] | reads only the part of the policy for this host |
+//! | [`other_hosts`] | finds the endpoints of other hosts that this part needs |
 //! | [`cache`] | owns the copies of both |
 //! | [`changes`] | reads a change from a request or a write |
 //! | [`test_runs`] | finds the PolicyTests that a change breaks |
@@ -13,6 +14,7 @@
 pub mod cache;
 pub mod changes;
 pub mod host_policy;
+mod other_hosts;
 pub mod prepared;
 mod set_bound;
 pub(crate) mod set_budget;

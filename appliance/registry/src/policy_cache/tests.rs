@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use appliance_cluster::records::reported_addresses;
 use appliance_resources::blocks::BLOCK;
 use appliance_resources::expiry::Time;
 use appliance_resources::{AnyResource, Kind, ResourceKey};
@@ -9,9 +10,11 @@ use appliance_storage::{Author, Key, Op, Revision};
 use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 
+use super::cache::KEPT_ON_RESTRICTED_HOST;
 use super::host_policy::HostScope;
 use super::prepared::CachedPolicy;
 use crate::bans::Bans;
+use crate::registry::Registry;
 use crate::stored;
 use crate::testing::{TestRegistry, TwoHistories, put_ban, with_role};
 
@@ -25,7 +28,12 @@ async fn with_two_policies() -> TestRegistry {
 
 async fn of_host_at(node: &TestRegistry, revision: Revision) -> Arc<CachedPolicy> {
     let registry = node.registry.clone();
-    let scope = HostScope { revision, is_excluded: Box::new(|key| key.name == "other") };
+    let scope = HostScope {
+        node: "h1".to_owned(),
+        revision,
+        needs_all_endpoints: false,
+        is_excluded: Box::new(|key| key.name == "other"),
+    };
     spawn_blocking(move || registry.host_policy(scope)).await.unwrap().unwrap().prepared
 }
 
@@ -65,6 +73,59 @@ async fn search_shares_the_policies_of_the_host_and_neither_copy_is_kept() {
     let copies = [&host.policy, &search.policy].map(Arc::downgrade);
     drop((host, search));
     assert_eq!(copies.map(|policy| policy.strong_count()), [0, 0]);
+}
+
+#[tokio::test]
+async fn host_has_only_the_other_hosts_that_its_rules_select() {
+    let node = TestRegistry::start().await;
+    for host in ["h1", "h2", "h3"] {
+        let spec = json!({"node": host, "interfaceName": "eth0"});
+        node.put_object(with_role("HostEndpoint", host, &spec)).await;
+        node.put("Node", host, json!({})).await;
+        node.put("FelixConfiguration", &format!("node.{host}"), json!({})).await;
+
+        let value = json!({"interfaces": {"eth0": [host.replace('h', "10.0.0.")]}}).to_string().into_bytes();
+        let report = Op::Put { key: reported_addresses::key(host), value };
+        node.cluster.records.txn(Author::default(), Vec::new(), vec![report]).await.unwrap();
+    }
+    let inheriting = json!({"node": "h4", "expectedIPs": ["10.0.0.4"], "profiles": ["shop"]});
+    node.put("HostEndpoint", "h4", inheriting).await;
+
+    for (source, expected) in [
+        (json!({}), "10.0.0.1"),
+        (json!({"selector": "role == 'h2'"}), "10.0.0.1 10.0.0.2 10.0.0.4"),
+        (json!({"notSelector": "role == 'h3'"}), "10.0.0.1 10.0.0.3 10.0.0.4"),
+        (json!({"selector": "role != 'h2'"}), "10.0.0.1 10.0.0.3 10.0.0.4"),
+        (json!({"namespaceSelector": "global()"}), "10.0.0.1 10.0.0.2 10.0.0.3 10.0.0.4"),
+    ] {
+        node.put("GlobalNetworkPolicy", "own", json!({"ingress": [{"action": "Allow", "source": source}]}))
+            .await;
+        let host = of_host(&node).await;
+
+        let addresses = host.policy.of_kind(Kind::HostEndpoint).map(|object| match object {
+            AnyResource::HostEndpoint(endpoint) => endpoint.spec.expected_ips.join(","),
+            _ => String::new(),
+        });
+        assert_eq!(Vec::from_iter(addresses).join(" "), expected, "{source}");
+        assert_eq!(
+            [Kind::Node, Kind::FelixConfiguration].map(|kind| host.policy.of_kind(kind).count()),
+            [1, 1]
+        );
+    }
+}
+
+#[tokio::test]
+async fn restricted_host_does_not_keep_the_complete_policy() {
+    let node = with_two_policies().await;
+
+    let kept = Arc::downgrade(&node.registry.policy().await.unwrap());
+    assert_eq!(kept.strong_count(), 1);
+
+    let restricted = Registry::new(node.raft.clone(), node.registry.reader().clone()).on_restricted_host();
+    let released = Arc::downgrade(&restricted.policy().await.unwrap());
+    tokio::time::pause();
+    tokio::time::sleep(2 * KEPT_ON_RESTRICTED_HOST).await;
+    assert_eq!([kept.strong_count(), released.strong_count()], [1, 0]);
 }
 
 #[tokio::test]
