@@ -5,10 +5,8 @@
 //! it also evaluates flows with a change that is not stored.
 
 use std::collections::BTreeMap;
-use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -140,6 +138,29 @@ impl Decider {
         self.in_force != InForce::of(&self.local.report.borrow())
     }
 
+    /// Continues with the revision in the kernel if only policies and settings of other hosts have changed. The evaluators and the decisions
+    /// then stay valid, so the recorder need not list the connections.
+    pub(super) fn skip_changes_for_others(&mut self) {
+        let Some(own) = &self.own_policies else { return };
+        let (now, has_same_endpoints) = {
+            let report = self.local.report.borrow();
+            if report.revision <= self.in_force.revision {
+                return;
+            }
+            (InForce::of(&report), own.is_current(&report))
+        };
+
+        let has_same_additions =
+            now.trial == self.in_force.trial && now.local_rules == self.in_force.local_rules;
+        let revisions = Revision(self.in_force.revision)..=Revision(now.revision);
+        if has_same_endpoints
+            && has_same_additions
+            && own.are_for_others(self.local.registry.reader(), revisions, &self.local.node_name)
+        {
+            self.in_force = now;
+        }
+    }
+
     /// Whether the decider has followed any policy yet.
     pub(super) fn has_policy(&self) -> bool {
         self.in_force.revision > 0
@@ -150,13 +171,15 @@ impl Decider {
         let has_expired = self.evaluators.is_some()
             && !self.cached.policy.is_at(prepared::now(self.local.registry.reader()));
         if self.is_behind() || has_expired {
+            let restores = self.local.registry.reader().restores();
             let report = self.local.report.borrow();
             self.in_force = InForce::of(&report);
             self.evaluators = None;
 
             // A trial and the end of an observation give an endpoint other labels, so that any policy can select it.
             let needs_all_policies = self.in_force.trial.is_some() || names.has_preview();
-            self.own_policies = if needs_all_policies { None } else { Some(OwnPolicies::of(&report, names)) };
+            self.own_policies =
+                if needs_all_policies { None } else { Some(OwnPolicies::of(&report, names, restores)) };
             self.can_deny = names.has_rules();
             self.has_preview = names.has_preview();
             self.known.clear();
@@ -429,9 +452,6 @@ impl Decider {
         work: impl FnOnce(&PreparedPolicy, Host, &[AnyResource]) -> T,
     ) -> Result<T, String> {
         self.used = Instant::now();
-        let HostPolicy { prepared, staged } =
-            self.local.registry.host_policy(self.scope()).map_err(|error| error.to_string())?;
-        self.cached = prepared;
 
         let mut changes = match &self.in_force.trial {
             Some(name) => self.local.registry.trial_changes(name).map_err(|error| error.to_string())?,
@@ -439,17 +459,14 @@ impl Decider {
         };
         changes.extend(self.local.registry.local_rules().changes());
 
+        let HostPolicy { prepared, staged } =
+            self.local.registry.host_policy(self.scope(&changes)).map_err(|error| error.to_string())?;
+        self.cached = prepared;
+
         let host = self.host(&changes);
         let tried = (!changes.is_empty()).then(|| self.cached.policy.with_changes(changes));
         let policy = tried.as_ref().unwrap_or(&self.cached.policy);
         Ok(work(policy, host, &staged))
-    }
-
-    /// The addresses of all members, also those at their other networks.
-    pub(super) fn member_addresses(&mut self) -> Result<BTreeSet<IpAddr>, String> {
-        self.with_policy(|policy, _, _| {
-            policy.member_addresses().flat_map(|(_, addresses)| addresses).collect()
-        })
     }
 
     fn host(&self, changes: &Changes) -> Host {
@@ -467,8 +484,12 @@ impl Decider {
     }
 
     /// The part of the stored policy that the decider loads: the revision in the kernel, without the policies that this host does not need.
-    fn scope(&self) -> HostScope {
+    /// `changes` are added to it afterwards.
+    fn scope(&self, changes: &Changes) -> HostScope {
         HostScope {
+            node: self.local.node_name.clone(),
+            needs_all_endpoints: self.own_policies.is_none()
+                || changes.values().flatten().any(|object| object.block().is_none()),
             revision: Revision(self.in_force.revision),
             is_excluded: match &self.own_policies {
                 Some(own) => Box::new(own.excludes()),

@@ -30,6 +30,7 @@ mod counters;
 mod decider;
 mod decisions;
 mod foreign_drops;
+mod member_addresses;
 mod own_policies;
 mod paths;
 mod recent;

@@ -2,7 +2,7 @@
 //!
 //! The recorder reads three sources in the kernel: the *samples* of packets from nflog, the counters of the rules, and a *listing* of the
 //! connections in conntrack. A denied packet names its rule. A connection does not, so the decider evaluates it. For that reason, the
-//! connections are also listed right after each change of policy, while it is still known under which policy they began.
+//! connections are also listed right after each change of this host's policy, while it is still known under which policy they began.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -28,6 +28,7 @@ use super::connections::{ConnectionTracker, Listing};
 use super::counters::RuleCounters;
 use super::decider::Decider;
 use super::foreign_drops::{ForeignDrops, REVIEW_INTERVAL};
+use super::member_addresses::MemberAddresses;
 use super::recent::{Recent, SECONDS_KEPT};
 use super::records::Records;
 use super::scans::Known;
@@ -58,6 +59,7 @@ pub(super) struct Recorder {
     clock: Clock,
     schedule: Schedule,
     decider: Decider,
+    members: MemberAddresses,
     /// When the policy in the kernel has last changed.
     changed: u32,
     counters: RuleCounters,
@@ -113,6 +115,7 @@ impl Recorder {
                 settings.log_rate,
             ),
             decider: Decider::new(local, tenth / 400)?,
+            members: MemberAddresses::default(),
             changed: now,
             foreign_drops: ForeignDrops::open()?,
             trial_judge: TrialJudge::default(),
@@ -142,6 +145,7 @@ impl Recorder {
     /// Does what is due, and returns the time of the next step.
     pub(super) fn step(&mut self, first_packets: Vec<FirstPacket>) -> Instant {
         self.follow_trial();
+        self.decider.skip_changes_for_others();
 
         let has_policy_changed = self.decider.is_behind();
         if self.schedule.counters_due(has_policy_changed) <= Instant::now() {
@@ -212,6 +216,7 @@ impl Recorder {
     /// Reads from the kernel what the question needs, and answers it.
     pub(super) fn answer(&mut self, subject: &TrafficSubject) -> TrafficReply {
         self.follow_trial();
+        self.decider.skip_changes_for_others();
 
         // Read the sources that the question needs.
         let only_denied = match subject {
@@ -335,7 +340,8 @@ impl Recorder {
         listening
             .extend(self.records.network.published().map(|published| (published.protocol, published.port)));
 
-        Known { members: self.decider.member_addresses().unwrap_or_default(), listening }
+        let members = self.members.current(self.decider.local.registry.reader());
+        Known { members: members.unwrap_or_default(), listening }
     }
 
     /// The flows that the host has seen within the last `seconds`, from which rules are suggested.

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use appliance_analysis::traffic::{Direction, Outcome, SCAN_PORTS};
 use appliance_resources::packet::check::Check;
@@ -18,7 +19,7 @@ const STRANGERS_OF_PORT_MAX: usize = 3;
 #[derive(Default)]
 pub(super) struct Known {
     /// The addresses of the hosts of the cluster.
-    pub(super) members: BTreeSet<IpAddr>,
+    pub(super) members: Arc<BTreeSet<IpAddr>>,
     /// The protocols and ports that have a listener.
     pub(super) listening: BTreeSet<(u8, u16)>,
 }
@@ -123,7 +124,7 @@ mod tests {
         }
 
         let known = Known {
-            members: [[10, 0, 0, 2].into()].into(),
+            members: Arc::new([[10, 0, 0, 2].into()].into()),
             listening: (6800..6830).map(|port| (TCP, port)).collect(),
         };
         format!("{:?}", Scans::find(rows.iter(), &known).0)
