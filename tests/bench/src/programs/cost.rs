@@ -82,7 +82,7 @@ fn side_by_side<T: Send>(binaries: &[&Path; 2], measure: fn(&Path) -> T) -> [T; 
 }
 
 /// Protected voters, and after them restricted devices with the settings `join` and `token`.
-fn start(binary: &Path, voters: u16, devices: u16) -> Fleet {
+pub(super) fn start(binary: &Path, voters: u16, devices: u16) -> Fleet {
     let mut fleet = Fleet::prepare(voters + devices, &[]);
     fleet.nodes.iter_mut().for_each(|node| node.set_binary(binary));
 
