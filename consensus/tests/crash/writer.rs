@@ -25,6 +25,9 @@ pub(crate) const CLIENTS: u64 = 8;
 /// The history is compacted after this many writes of the first client.
 const COMPACT_EVERY: u64 = 25;
 
+/// One of this many writes of the second client is too large for one transaction of sled.
+const LARGE_WRITE_EVERY: u64 = 11;
+
 /// The number of revisions that a compaction keeps.
 const REVISIONS_KEPT: u64 = 400;
 
@@ -201,8 +204,12 @@ pub(crate) fn writes_third(turn: u64) -> bool {
 
 fn transaction(client: u64, turn: u64) -> Command {
     let [a, b, sometimes] = keys(client);
-    let padding = if turn.is_multiple_of(29) { 20_000 } else { 200 };
-    let value = format!("{turn} {:x>padding$}", "").into_bytes();
+    let padding = match turn {
+        _ if client == 1 && turn.is_multiple_of(LARGE_WRITE_EVERY) => 270_000,
+        _ if turn.is_multiple_of(29) => 20_000,
+        _ => 200,
+    };
+    let value = format!("{turn} {}", "x".repeat(padding)).into_bytes();
     let third = if writes_third(turn) {
         Op::Put { key: sometimes, value: format!("{turn} third").into_bytes() }
     } else {
