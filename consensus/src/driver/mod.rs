@@ -188,6 +188,10 @@ impl<M: StateMachine> Driver<M> {
             if self.unpurged_ticks >= PURGE_TICKS && !self.core.node.log().has_deferred() {
                 self.unpurged_ticks = 0;
                 self.core.check_files();
+                if !self.core.node.is_in_group() {
+                    let applied = self.core.machine.applied_index();
+                    self.core.node.log_mut().release_applied(applied);
+                }
                 // A purge can rewrite the database, at a path that may belong to other data.
                 if self.core.node.lost_file.is_none() {
                     self.core.machine.purge();

@@ -231,6 +231,14 @@ impl Log {
         &self.hard_state
     }
 
+    /// Frees the cached entries before `applied`, for a member that sends them to no other. Deferred entries stay, because only the cache
+    /// has them.
+    pub(crate) fn release_applied(&mut self, applied: u64) {
+        if !self.has_deferred() {
+            self.cache.remove_to(applied.saturating_sub(1));
+        }
+    }
+
     fn add_to_cache(&mut self, entries: &[Entry]) {
         if let (Some(first), Some(last)) = (entries.first(), entries.last()) {
             self.cache.remove_from(first.index);
@@ -394,6 +402,18 @@ mod tests {
         assert_eq!((log.term(1).unwrap(), log.term(10).unwrap()), (1, 2));
         assert_eq!(log.term(0), Err(StorageError::Compacted.into()));
         assert_eq!(log.term(11), Err(StorageError::Unavailable.into()));
+    }
+
+    #[test]
+    fn released_entries_come_from_the_disk() {
+        let (_folder, config) = written(5);
+        let mut log = reopened(&config);
+        log.add_to_cache(&entries(2..=5, 2));
+
+        log.release_applied(4);
+
+        assert_eq!([3, 4].map(|index| log.cache.get(index).is_some()), [false, true]);
+        assert_eq!(log.entries(3, 6, None, context()).unwrap(), entries(3..=5, 2));
     }
 
     #[test]
