@@ -409,12 +409,14 @@ impl<'a> Batch<'a> {
 }
 
 impl Draft {
-    /// The map is complete before the first value is allocated. Otherwise its nodes would leave holes between the values, long-lived data
-    /// would fill these holes, and the allocator could not return the pages of a large write.
+    /// The keys outlive the values, so they are copied to lie side by side. Then the map is completed, so that its nodes leave no holes
+    /// between the values, which long-lived data would fill. Otherwise the allocator could not return the pages of a large write.
     fn new<'k>(revision: Revision, keys: impl Iterator<Item = &'k Key>) -> Draft {
+        let copies = Vec::from_iter(keys.map(|key| Key::from(key.as_bytes())));
+
         let mut last_events = BTreeMap::new();
-        for key in keys {
-            last_events.insert(key.clone(), None);
+        for key in copies {
+            last_events.insert(key, None);
         }
 
         Draft { revision, events: Vec::new(), storage: Vec::new(), last_events }
@@ -442,8 +444,9 @@ impl Draft {
             }
         }
 
-        let (key, value, mod_revision) = (key.clone(), value.into(), self.revision);
-        let record = Record { key, value, create_revision, mod_revision, version };
+        let key = self.last_events.get_key_value(key).map_or(key, |(copy, _)| copy).clone();
+        let record =
+            Record { key, value: value.into(), create_revision, mod_revision: self.revision, version };
         let after = Current { record: record.clone(), at: self.next_location(), footprint };
         self.write(&record.key, before, Some(after), stored_delta);
         Reply::Put { record, changed: true }
