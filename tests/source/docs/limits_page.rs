@@ -8,8 +8,8 @@ use appliance_tests::manual::limits::table::{Limit, SECTIONS, Unit};
 const ABOUT: &str = "\
 # Limits
 
-A request beyond a limit is refused before it changes anything. The message names the limit, the actual size and what to do. Objects that an
-older version has stored beyond a limit can still be read, replaced and deleted.
+A request beyond a limit is refused before it changes anything, and so is its dry run. The message names the limit, the actual size and what to do.
+Objects that an older version has stored beyond a limit can still be read, replaced and deleted.
 
 The size of an object is that of its compact JSON, with defaults and metadata; 4 MiB are about 220,000 IPv4 networks. Server-side apply
 stores each network once more for each manager. Until all members have

@@ -4,7 +4,7 @@
 //! operations for the store, with the condition that each object which the planner has read is unchanged. If that condition fails, the
 //! pipeline plans again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_cluster::records::OPEN_TRIAL;
 use appliance_cluster::records::feature_level::{self, BULK_WRITES};
@@ -229,9 +229,22 @@ fn deletion(key: ResourceKey) -> Change {
 /// Adds the conditions that the open trial, and each object that the planner has read, are unchanged when the write commits.
 pub(super) fn add_conditions(plan: &mut WritePlan, object_plan: &ObjectPlan, source: &StoreSource<'_>) {
     plan.compare.push(Compare::ModRevision { key: Key::from(OPEN_TRIAL), equals: source.trial_revision });
+
+    // The pipeline has read the changed objects too. If it has found the same revision, its condition is enough. A second one would halve
+    // the number of objects that fit into a write.
+    let mut compared = BTreeMap::new();
+    for condition in &plan.compare {
+        if let Compare::ModRevision { key, equals } = condition {
+            compared.insert(key.clone(), *equals);
+        }
+    }
+
     for step in object_plan.steps() {
         let key = Key::from(step.key.path());
-        plan.compare.push(Compare::ModRevision { key: key.clone(), equals: Revision(step.version) });
+        let equals = Revision(step.version);
+        if compared.get(&key) != Some(&equals) {
+            plan.compare.push(Compare::ModRevision { key: key.clone(), equals });
+        }
         plan.relies_on.push(key);
     }
     if object_plan.depends_on_endpoints {
@@ -257,4 +270,30 @@ pub(super) fn describe(refused: Refused, changes: &[Change]) -> ApiError {
         message = message.then(format!("\n  {object}: ")).then(error.status().text());
     }
     ApiError::new(422, Some(Reason::Invalid), message)
+}
+
+#[cfg(test)]
+mod tests {
+    use appliance_cluster::records::author;
+    use appliance_planner::request::Defaults;
+    use appliance_resources::expiry::Time;
+    use serde_json::json;
+
+    use super::*;
+    use crate::testing::TestRegistry;
+
+    #[tokio::test]
+    async fn each_rule_needs_only_one_condition() {
+        let node = TestRegistry::start_upgraded().await;
+        let write = Write::by_node(&node.registry, author::node("n1", ""));
+        let now = Time(2_000_000_000);
+        let conditions = |ports: &[&str]| {
+            let spec = serde_json::from_value(json!({"allow": {"ports": ports, "to": ["all"]}})).unwrap();
+            let request = &Request::parse(&spec, Defaults { host: None, now }).unwrap();
+            let command = Command { request, facts: &Facts::at(now), trial: None, authorise: &|_| Ok(()) };
+            write.plan_command(&command, &WriteOptions::default()).unwrap().0.compare.len()
+        };
+
+        assert_eq!(conditions(&["81/tcp", "83/tcp", "85/tcp"]), conditions(&["81/tcp"]) + 2);
+    }
 }

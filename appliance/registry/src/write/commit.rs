@@ -44,6 +44,17 @@ impl<'a> Commit<'a> {
         Commit { registry, author, key, request, is_bound, dependents: 0, has_failed: false }
     }
 
+    /// Refuses the plan of a dry run if [`Commit::send`] would refuse it for its size. Its steps are small.
+    pub(super) async fn check_size(&self, plan: &WritePlan) -> Result<(), ApiError> {
+        let proposal = Proposal {
+            compare: plan.compare.clone(),
+            then: plan.ops.clone(),
+            is_bulk: is_bulk(&plan.purpose),
+        };
+
+        proposal.check_dry_run(self.author.clone(), self.registry.reader()).await
+    }
+
     /// Proposes the commands of a plan. Returns `None` if a condition has failed, so that another plan is needed.
     pub(super) async fn send(&mut self, plan: WritePlan) -> Result<Option<Applied>, ApiError> {
         let result = self.send_all(plan).await;
@@ -83,7 +94,7 @@ impl<'a> Commit<'a> {
             self.dependents += count;
         }
 
-        self.propose(Proposal { compare, then: ops, is_bulk: !matches!(purpose, Purpose::Object) }).await
+        self.propose(Proposal { compare, then: ops, is_bulk: is_bulk(&purpose) }).await
     }
 
     /// Proposes a command with the request id. The result can be that of an earlier request. Returns `None` if a condition has failed, or
@@ -126,6 +137,10 @@ impl<'a> Commit<'a> {
     pub(super) fn partly_done(&self, error: ApiError) -> ApiError {
         after_deleting(self.dependents, error)
     }
+}
+
+fn is_bulk(purpose: &Purpose) -> bool {
+    !matches!(purpose, Purpose::Object)
 }
 
 /// The error of a request that has already deleted `count` objects. If it was 503, it becomes a timeout, because 503

@@ -145,8 +145,9 @@ impl<'a> Guard<'a> {
             }
         }
 
-        if !self.dry_run && !matches!(plan.purpose, Purpose::StartTrial(_)) {
-            self.add_condition(plan, has_tests);
+        // A dry run gets the condition too, because it counts for the size of the write.
+        if !matches!(plan.purpose, Purpose::StartTrial(_)) {
+            self.add_condition(plan, has_tests && !self.dry_run);
         }
         Ok(())
     }

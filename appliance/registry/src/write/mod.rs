@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   verb ─► plan ─────► admit ────────► guard ──────────► commit
-//!           reads the   defaults,       required trial,   a dry run ends before it;
+//!           reads the   defaults,       required trial,   a dry run only checks its size;
 //!           state       validation,     open trial,       otherwise one command
 //!                       feature level   PolicyTests       with the request id
 //! ```
@@ -200,6 +200,8 @@ impl<'a> Write<'a> {
                 }
                 if let Err(error) = guard.check(plan).await {
                     checked = Err(error.into());
+                } else if dry_run && !plan.ops.is_empty() {
+                    Box::pin(commit.check_size(plan)).await?;
                 }
             }
 

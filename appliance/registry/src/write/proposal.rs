@@ -18,6 +18,9 @@ const TRIAL_BYTES_MAX: usize = VALUE_BYTES_MAX - 64 * 1024;
 /// The most that the `deletionTimestamp` and its related fields add to an object.
 const DELETION_BYTES: usize = 256;
 
+/// Upper limit for the operations of one write, and for its conditions. The store refuses more.
+const OBJECTS_MAX: usize = 30_000;
+
 /// A transaction that does `then` if every compare holds.
 #[derive(Clone)]
 pub(crate) struct Proposal {
@@ -57,6 +60,18 @@ pub(crate) fn check_object_size(object: &AnyResource, bytes: usize) -> Result<()
 }
 
 impl Proposal {
+    /// Refuses a dry run if the real write would be too large.
+    pub(crate) async fn check_dry_run(self, author: Author, reader: &Reader) -> Result<(), ApiError> {
+        let level = feature_level::of_cluster(reader)?;
+        if level >= UPLOADED_WRITES {
+            return self.check_size(level);
+        }
+
+        // Without uploads, the size after compression has a limit too.
+        let (Encoded::Entry(command) | Encoded::Upload(command)) = self.encode(author, reader).await?;
+        Ok(Command::check_new(&command).map_err(Status::bad_request)?)
+    }
+
     /// Encodes the command. The deltas and the compression of a large one can take seconds, so they run on another thread.
     pub(crate) async fn encode(self, author: Author, reader: &Reader) -> Result<Encoded, ApiError> {
         if self.bytes() <= COMMAND_BYTES_MAX {
@@ -80,12 +95,26 @@ impl Proposal {
         Ok(Encoded::Upload(encoded))
     }
 
+    /// The size of all keys and values, as the store counts it.
     fn bytes(&self) -> usize {
-        self.then.iter().map(written_bytes).sum()
+        let compared = self.compare.iter().map(|compare| match compare {
+            Compare::Value { key, equals } => key.as_bytes().len() + equals.len(),
+            other => other.key().as_bytes().len(),
+        });
+        compared.chain(self.then.iter().map(written_bytes)).sum()
     }
 
-    /// The command, in a form that all members at this feature level can apply.
-    fn into_command(self, author: Author, reader: &Reader, level: u32) -> Result<Command, ApiError> {
+    /// Applies the limits of the store, whose own refusals speak of operations and compares.
+    fn check_size(&self, level: u32) -> Result<(), ApiError> {
+        let objects = self.then.len().max(self.compare.len());
+        if objects > OBJECTS_MAX {
+            let why = format!(
+                "the change concerns {objects} rules and other objects, and the limit is {OBJECTS_MAX}; make it in several steps: \
+                 in a rules file, add or remove only some of the lines at a time"
+            );
+            return Err(Status::bad_request(why).into());
+        }
+
         let bytes = self.bytes();
         let limit = if level >= UPLOADED_WRITES { UPLOAD_BYTES_MAX } else { BULK_BYTES_MAX };
         if bytes > limit {
@@ -93,7 +122,14 @@ impl Proposal {
                 format!("limit is {limit} bytes for all objects, they have {bytes}; write fewer at once");
             return Err(Status::too_large(why).into());
         }
+        Ok(())
+    }
 
+    /// The command, in a form that all members at this feature level can apply.
+    fn into_command(self, author: Author, reader: &Reader, level: u32) -> Result<Command, ApiError> {
+        self.check_size(level)?;
+
+        let bytes = self.bytes();
         let Proposal { compare, then, is_bulk } = self;
         Ok(if level >= LARGE_VALUES {
             let then = then.into_iter().map(|op| edit(op, &compare, reader)).collect::<Result<_, _>>()?;

@@ -192,3 +192,34 @@ async fn write_above_the_limit_of_the_feature_level_is_refused_without_an_upload
         assert_eq!(node.registry.reader().revision(), before);
     }
 }
+
+/// The result of a dry run, which must be that of the real write.
+async fn dry_run_and_write(node: &TestRegistry, plan: impl Fn() -> WritePlan) -> Result<(), String> {
+    let write = Write::by_node(&node.registry, author::node("n1", "list"));
+
+    let mut results = Vec::new();
+    for dry_run in [true, false] {
+        let result = write.run(None, dry_run, || Ok((plan(), ()))).await;
+        results.push(result.map(drop).map_err(|refused| refused.into_first().to_string()));
+    }
+    assert_eq!(results[0], results[1]);
+    results.remove(0)
+}
+
+#[tokio::test]
+async fn dry_run_has_the_size_limits_of_the_real_write() {
+    let node = TestRegistry::start_upgraded().await;
+    let depending_on = |objects: usize| {
+        let mut plan = WritePlan::new(Purpose::Transaction);
+        plan.compare.extend((1..=objects).map(|number| Compare::Absent { key: key(number) }));
+        plan.ops.push(Op::Put { key: key(0), value: vec![1] });
+        plan
+    };
+
+    assert_eq!(dry_run_and_write(&node, || depending_on(30_000)).await, Ok(()));
+    let too_many = dry_run_and_write(&node, || depending_on(30_001)).await.unwrap_err();
+    assert!(too_many.contains("30001 rules and other objects, and the limit is 30000"), "{too_many}");
+
+    let too_large = dry_run_and_write(&node, || plan(&node, &uniform(64, 1))).await.unwrap_err();
+    assert!(too_large.contains("limit is 67108864 bytes for all objects"), "{too_large}");
+}

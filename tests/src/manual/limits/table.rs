@@ -181,6 +181,7 @@ const REQUESTS: &[Limit] = &[
         .past(|count| Input::Api("POST", TRANSACTIONS, JSON, vec![0; count].into())),
     limit("objects in a transaction (`--atomic`)", "storage/src/apply/limits.rs BULK_OPS_MAX", Count, "write fewer at once")
         .past(|count| Input::Api("POST", TRANSACTIONS, JSON, json!({"operations": vec![json!({}); count]}))),
+    limit("rules and other objects that one command adds, changes, removes or depends on; a protected host counts as three", "appliance/registry/src/write/proposal.rs OBJECTS_MAX", Count, "make it in several steps"),
     limit("size of the objects in a transaction or a list", "storage/src/apply/limits.rs UPLOAD_BYTES_MAX", Bytes, "write fewer at once"),
     limit("unfinished uploads of large writes, after compression", "appliance/registry/src/upload.rs STORED_BYTES_MAX", Bytes, "try again later"),
     limit("age of an unfinished upload", "appliance/registry/src/upload.rs ABANDONED_AFTER", Seconds, "it is deleted"),
