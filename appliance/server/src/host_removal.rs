@@ -5,6 +5,9 @@
 //! The host must stay closed although its rules are deleted. So the same transaction marks the host's *tombstone*, the record of a removed
 //! member, as purged. A node that finds this mark keeps its last rules.
 
+use std::collections::BTreeSet;
+use std::slice;
+
 use appliance_analysis::access::{AccessChange, ChangeScope};
 use appliance_analysis::evaluator::Changes;
 use appliance_analysis::tracer::KINDS;
@@ -18,10 +21,9 @@ use appliance_registry::expanded_change::States;
 use appliance_registry::parallel;
 use appliance_registry::registry::Registry;
 use appliance_registry::write::purge::Purge;
+use appliance_resources::Message;
 use appliance_resources::compact::CollectMap;
-use appliance_resources::{Message, ResourceKey};
 use appliance_storage::{Author, Compare, Op};
-use time::OffsetDateTime;
 
 /// The conditions and the writes that are added to the deletion of the host's objects.
 type Transaction = (Vec<Compare>, Vec<Op>);
@@ -41,17 +43,17 @@ pub(crate) enum Requester {
 }
 
 impl HostRemoval<'_> {
-    /// Returns the objects that [`HostRemoval::purge`] would delete.
-    pub(crate) async fn preview(&self, host: &MemberRecord) -> Result<Vec<ResourceKey>, ApiError> {
+    /// Fails if the deletion of the objects of these hosts would be refused.
+    pub(crate) async fn preview(&self, hosts: &[MemberRecord]) -> Result<(), ApiError> {
         let dry_run = true;
-        self.write(host, &|| Ok(Transaction::default()), dry_run).await
+        self.write(hosts, &|| Ok(Transaction::default()), dry_run).await
     }
 
     /// Whether [`HostRemoval::purge`] may open a port of another host, because a `deny` there would no longer match this one.
     pub(crate) async fn may_open_others(&self, host: &MemberRecord) -> Result<bool, ApiError> {
         let stored = self.registry.policy().await?;
-        let deleted =
-            self.registry.objects_of_host(&host.name)?.into_iter().filter(|key| KINDS.contains(&key.kind));
+        let objects = self.registry.objects_of_hosts(&[host.name.clone()].into())?;
+        let deleted = objects.into_values().flatten().filter(|key| KINDS.contains(&key.kind));
         let change = self.registry.expand(deleted.map(|key| (key, None)).collect_map())?;
 
         let members = self.cluster.records.members_local()?.into_iter();
@@ -69,24 +71,23 @@ impl HostRemoval<'_> {
         Ok(calculation.await?)
     }
 
-    /// Removes the member and deletes its objects. Returns their keys.
-    pub(crate) async fn purge(&self, host: &MemberRecord) -> Result<Vec<ResourceKey>, ApiError> {
+    /// Removes the member and deletes its objects.
+    pub(crate) async fn purge(&self, host: &MemberRecord) -> Result<(), ApiError> {
         let store = &self.cluster.records;
-        let dry_run = false;
-        let is_replica = store.reader().contains(&records::member_key(host.id))
-            && !store.raft().status().is_in_group(host.id.0);
-        if is_replica {
-            return self.write(host, &|| self.deletion_of_replica(host), dry_run).await;
+        let hosts = slice::from_ref(host);
+        if membership::is_replica(self.cluster, host.id) {
+            return self.purge_replicas(hosts).await;
         }
 
         // A change of the Raft group cannot be part of a transaction, so it comes first.
         if !store.reader().contains(&records::removed_key(host.id)) {
             // Keep the member if the deletion of its objects would be refused.
-            self.preview(host).await?;
+            self.preview(hosts).await?;
             membership::remove(self.cluster, self.author, &host.id.to_string()).await?;
         }
 
-        self.write(host, &|| self.mark_of_tombstone(host), dry_run).await.map_err(|error| {
+        let dry_run = false;
+        self.write(hosts, &|| self.mark_of_tombstone(host), dry_run).await.map_err(|error| {
             let status = error.into_status();
             let message =
                 Message::from(format!("{} is removed, but its protection is still stored: ", host.name))
@@ -97,39 +98,43 @@ impl HostRemoval<'_> {
         })
     }
 
+    /// Replicas are not in the Raft group, so one transaction can remove them together with their objects.
+    pub(crate) async fn purge_replicas(&self, hosts: &[MemberRecord]) -> Result<(), ApiError> {
+        let dry_run = false;
+        self.write(hosts, &|| self.deletion_of_replicas(hosts), dry_run).await
+    }
+
     async fn write(
         &self,
-        host: &MemberRecord,
+        hosts: &[MemberRecord],
         removal: &(dyn Fn() -> Result<Transaction, ApiError> + Sync),
         dry_run: bool,
-    ) -> Result<Vec<ResourceKey>, ApiError> {
-        let request =
-            Purge { host: &host.name, removal, skips_tests: self.requester == Requester::Leader, dry_run };
+    ) -> Result<(), ApiError> {
+        let hosts = &BTreeSet::from_iter(hosts.iter().map(|host| host.name.clone()));
+        let request = Purge { hosts, removal, skips_tests: self.requester == Requester::Leader, dry_run };
 
         Box::pin(self.registry.purge(Author { request: None, ..self.author.clone() }, &request)).await
     }
 
-    /// A replica is not in the Raft group, so one transaction can remove it together with its objects.
-    fn deletion_of_replica(&self, host: &MemberRecord) -> Result<Transaction, ApiError> {
+    fn deletion_of_replicas(&self, hosts: &[MemberRecord]) -> Result<Transaction, ApiError> {
         let store = &self.cluster.records;
-        let member = MemberRef::from(host);
-        let record = store.get_local::<MemberRecord>(&records::member_key(host.id))?;
-        let record = record.ok_or_else(|| MembershipError::Unknown(host.name.clone()))?;
-
-        let tombstone = RemovedRecord::of(&record.value, &self.author.name, OffsetDateTime::now_utc());
+        let is_purged = true;
         let (mut compare, mut then) =
-            membership::deletion(self.cluster, &member, &RemovedRecord { purged: true, ..tombstone })?;
-        compare.push(record.unchanged());
-        then.push(replacement::withdrawal(&host.name));
-        then.push(audit::entry(format!("removed {member}, with its protection and its own rules"))?);
+            membership::deletion_of_replicas(self.cluster, self.author, hosts, is_purged)?;
 
-        // The leader may remove the host only while it has the record of a silent host.
+        let whose = if hosts.len() == 1 { "its" } else { "their" };
+        let members = membership::listed(hosts);
+        then.extend(hosts.iter().map(|host| replacement::withdrawal(&host.name)));
+        then.push(audit::entry(format!("removed {members}, with {whose} protection and {whose} own rules"))?);
+
+        // The leader may remove a host only while it has the record of a silent host.
         if self.requester == Requester::Leader {
-            let key = silent_hosts::key(host.id);
-            if !store.reader().contains(&key) {
-                return Err(MembershipError::Conflict.into());
+            for key in hosts.iter().map(|host| silent_hosts::key(host.id)) {
+                if !store.reader().contains(&key) {
+                    return Err(MembershipError::Conflict.into());
+                }
+                compare.push(Compare::Exists { key });
             }
-            compare.push(Compare::Exists { key });
         }
         Ok((compare, then))
     }

@@ -32,7 +32,8 @@ pub(super) async fn removal(client: &Client, id: &str, purge: bool) -> Result<Va
     let host = hosts.first().ok_or_else(|| ClientError::InvalidResponse("it names no host".to_owned()))?;
 
     let name = &host.member.name;
-    let plan = RemoteSource::calculate(client, |source| purge::plan(source, name)).await?;
+    let names = [name.clone()].into();
+    let plan = RemoteSource::calculate(client, |source| purge::plan(source, &names)).await?;
 
     // Without a purge, the objects stay. But the cluster forgets the addresses of the host, so its endpoints match no client any more.
     let mut writes = changes::writes(&plan);

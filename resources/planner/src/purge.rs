@@ -2,8 +2,11 @@
 //!
 //! Rules of other hosts stay even if they name this host, because the end of a `deny` would open those hosts.
 
+use std::collections::BTreeSet;
+
 use appliance_resources::blocks::only_host;
-use appliance_resources::{AnyResource, Kind, protection};
+use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
+use appliance_resources::{AnyResource, Kind};
 
 use crate::nat::rule::NatRule;
 use crate::peers::Peers;
@@ -23,30 +26,44 @@ const KINDS: [Kind; 8] = [
     Kind::Node,
 ];
 
-/// Plans the deletion of the labels, the protection and the own rules of a host.
-pub fn plan(source: &dyn Source, host: &str) -> Result<ObjectPlan, PlanError> {
+/// Plans the deletion of the labels, the protection and the own rules of these hosts.
+pub fn plan(source: &dyn Source, hosts: &BTreeSet<String>) -> Result<ObjectPlan, PlanError> {
     let mut plan = ObjectPlan::default();
+    for_each_object(source, hosts, &mut |_, object| plan.delete(object))?;
 
-    for kind in KINDS {
-        for object in source.list(kind, "")?.iter().filter(|object| belongs_to(object, host)) {
-            plan.delete(object);
-        }
-    }
     Ok(plan)
 }
 
-fn belongs_to(object: &AnyResource, host: &str) -> bool {
-    let is_only_host = |peers: Peers| peers == Peers::host(host.to_owned());
+/// Calls `visit` for each object that [`plan`] deletes, with the name of its host.
+pub fn for_each_object(
+    source: &dyn Source,
+    hosts: &BTreeSet<String>,
+    visit: &mut dyn FnMut(String, &AnyResource),
+) -> Result<(), PlanError> {
+    for kind in KINDS {
+        for object in source.list(kind, "")? {
+            if let Some(host) = owner(&object).filter(|host| hosts.contains(host)) {
+                visit(host, &object);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The host to which an object belongs alone.
+fn owner(object: &AnyResource) -> Option<String> {
+    let only_host_of = |peers: Peers| {
+        let name = peers.names.first()?.clone();
+        (peers == Peers::host(name.clone())).then_some(name)
+    };
 
     match object {
-        AnyResource::Node(node) => node.metadata.name == host,
-        AnyResource::HostEndpoint(endpoint) => endpoint.spec.node == host,
-        AnyResource::WorkloadEndpoint(endpoint) => endpoint.spec.node == host,
-        AnyResource::FelixConfiguration(_) => object.key() == protection::configuration_key(host),
-        AnyResource::GlobalNetworkPolicy(_) => {
-            RuleId::of_unedited(object).is_some_and(|rule| is_only_host(rule.own))
-        }
-        AnyResource::NatPolicy(_) => NatRule::of(object).is_some_and(|rule| is_only_host(rule.at)),
-        _ => only_host(object.meta()).is_some_and(|only| only == host),
+        AnyResource::Node(node) => Some(node.metadata.name.clone()),
+        AnyResource::HostEndpoint(endpoint) => Some(endpoint.spec.node.clone()),
+        AnyResource::WorkloadEndpoint(endpoint) => Some(endpoint.spec.node.clone()),
+        AnyResource::FelixConfiguration(_) => object.meta().name.strip_prefix(NODE_PREFIX).map(str::to_owned),
+        AnyResource::GlobalNetworkPolicy(_) => only_host_of(RuleId::of_unedited(object)?.own),
+        AnyResource::NatPolicy(_) => only_host_of(NatRule::of(object)?.at),
+        _ => only_host(object.meta()).cloned(),
     }
 }

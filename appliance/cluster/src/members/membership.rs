@@ -20,6 +20,9 @@ use crate::retry::Retry;
 /// How often a change of a record is repeated when another write was faster.
 const ATTEMPTS: usize = 10;
 
+/// Upper limit for the replicas that one revision removes. Each needs nine of the [`appliance_storage::TXN_OPS_MAX`] compares and operations.
+pub const REMOVED_AT_ONCE_MAX: usize = 100;
+
 /// How long a promotion tries the connection between a replica and the voters. Directly after a join, the transport may not know the new
 /// address yet. The first attempts also fail while the host restarts.
 const REPLICA_PROBE: Retry = Retry { timeout: Duration::from_secs(5), pause: Duration::from_millis(200) };
@@ -212,6 +215,56 @@ pub async fn remove(
         delete_records(cluster, author, &member).await?;
     }
     Ok(member)
+}
+
+/// Whether this is a member outside of the Raft group, so that a transaction is enough to remove it.
+pub fn is_replica(cluster: &ClusterHandle, id: MemberId) -> bool {
+    let store = &cluster.records;
+
+    store.reader().contains(&records::member_key(id)) && !store.raft().status().is_in_group(id.0)
+}
+
+/// Removes up to [`REMOVED_AT_ONCE_MAX`] replicas in one revision. If one enters the Raft group meanwhile, the leader's cleanup takes it out.
+pub async fn remove_replicas(
+    cluster: &ClusterHandle,
+    author: &Author,
+    hosts: &[MemberRecord],
+) -> Result<(), MembershipError> {
+    let action = format!("removed {}", listed(hosts));
+    let is_purged = false;
+
+    for _ in 0..ATTEMPTS {
+        let (compare, then) = deletion_of_replicas(cluster, author, hosts, is_purged)?;
+        if cluster.records.audited(author, &action, compare, then).await? != TxnResult::Conflict {
+            return Ok(());
+        }
+    }
+    Err(MembershipError::Conflict)
+}
+
+/// The conditions and the writes that replace the records of replicas by their tombstones.
+pub fn deletion_of_replicas(
+    cluster: &ClusterHandle,
+    author: &Author,
+    hosts: &[MemberRecord],
+    purged: bool,
+) -> Result<(Vec<Compare>, Vec<Op>), MembershipError> {
+    let (mut compare, mut then) = (Vec::new(), Vec::new());
+    for host in hosts {
+        let record = cluster.records.get_local::<MemberRecord>(&records::member_key(host.id))?;
+        let record = record.ok_or_else(|| MembershipError::Unknown(host.name.clone()))?;
+
+        let tombstone = RemovedRecord::of(&record.value, &author.name, OffsetDateTime::now_utc());
+        let (conditions, writes) = deletion(cluster, &host.into(), &RemovedRecord { purged, ..tombstone })?;
+        compare.extend(conditions.into_iter().chain([record.unchanged()]));
+        then.extend(writes);
+    }
+    Ok((compare, then))
+}
+
+/// Names each of these members, for the audit trail.
+pub fn listed(hosts: &[MemberRecord]) -> String {
+    Vec::from_iter(hosts.iter().map(|host| MemberRef::from(host).to_string())).join(", ")
 }
 
 /// Finds a host that has not returned after a recovery, by id or node name.

@@ -35,12 +35,20 @@ pub(crate) enum After {
     Deleting,
 }
 
-/// The dependents of an object, or the reason why it cannot be deleted.
-pub fn dependents(reader: &Reader, key: &ResourceKey) -> Result<Cascade, ApiError> {
-    dependents_except(reader, key, &BTreeMap::new())
+/// The stored endpoints by the names of their nodes. A transaction that deletes many Nodes reads them only once.
+pub(crate) struct Endpoints {
+    by_node: BTreeMap<String, Vec<Record>>,
+    /// Compares that fail if an endpoint was written since, because it may have moved to a node or away from it.
+    guard: Vec<Compare>,
 }
 
-/// Like [`dependents`], for a deletion in a transaction with many objects. `changed` has the objects of that transaction.
+/// The dependents of an object, or the reason why it cannot be deleted.
+pub fn dependents(reader: &Reader, key: &ResourceKey) -> Result<Cascade, ApiError> {
+    dependents_except(reader, key, &BTreeMap::new(), &mut None)
+}
+
+/// Like [`dependents`], for a deletion in a transaction with many objects. `changed` has the objects of that transaction, and
+/// `endpoints` keeps what its earlier deletions have read.
 ///
 /// The transaction must list the endpoints of a Node itself, or the deletion is refused. Deleting an endpoint opens an interface, so a
 /// person should have read its name.
@@ -48,8 +56,9 @@ pub(crate) fn remaining_dependents(
     reader: &Reader,
     key: &ResourceKey,
     changed: &BTreeMap<Key, After>,
+    endpoints: &mut Option<Endpoints>,
 ) -> Result<Cascade, ApiError> {
-    let cascade = dependents_except(reader, key, changed)?;
+    let cascade = dependents_except(reader, key, changed, endpoints)?;
     match cascade.dependents.iter().find(|dependent| !changed.contains_key(&dependent.key)) {
         None => Ok(cascade),
         Some(dependent) => {
@@ -66,12 +75,16 @@ fn dependents_except(
     reader: &Reader,
     key: &ResourceKey,
     changed: &BTreeMap<Key, After>,
+    endpoints: &mut Option<Endpoints>,
 ) -> Result<Cascade, ApiError> {
     match key.kind {
         Kind::Tier => {
             Ok(Cascade { guard: check_tier_is_empty(reader, &key.name, changed)?, ..Cascade::default() })
         }
-        Kind::Node => dependents_of_node(reader, &key.name),
+        Kind::Node => {
+            let read = endpoints.take().map_or_else(|| Endpoints::read(reader), Ok)?;
+            dependents_of_node(reader, &key.name, endpoints.insert(read))
+        }
         Kind::Trial => record_of_trial(reader, &key.name),
         _ => Ok(Cascade::default()),
     }
@@ -99,18 +112,28 @@ fn check_tier_is_empty(
         .collect()
 }
 
-/// The endpoints, settings and report of a node. The compares fail if an endpoint was written since, because it may
-/// have moved to this node or away from it.
-fn dependents_of_node(reader: &Reader, node: &str) -> Result<Cascade, ApiError> {
-    let mut cascade = Cascade::default();
-    for kind in [Kind::HostEndpoint, Kind::WorkloadEndpoint] {
-        let prefix = Key::from(ResourceKey::prefix(kind, None));
-        let (revision, endpoints) = reader.list(&prefix)?;
-        let of_node =
-            endpoints.into_iter().filter(|endpoint| node_of(&endpoint.value).as_deref() == Some(node));
-        cascade.dependents.extend(of_node);
-        cascade.guard.push(Compare::NoneNewer { prefix, than: revision });
+impl Endpoints {
+    fn read(reader: &Reader) -> Result<Endpoints, ApiError> {
+        let mut endpoints = Endpoints { by_node: BTreeMap::new(), guard: Vec::new() };
+        for kind in [Kind::HostEndpoint, Kind::WorkloadEndpoint] {
+            let prefix = Key::from(ResourceKey::prefix(kind, None));
+            let (revision, records) = reader.list(&prefix)?;
+            endpoints.guard.push(Compare::NoneNewer { prefix, than: revision });
+
+            for record in records {
+                if let Some(node) = node_of(&record.value) {
+                    endpoints.by_node.entry(node).or_default().push(record);
+                }
+            }
+        }
+        Ok(endpoints)
     }
+}
+
+/// The endpoints, settings and report of a node.
+fn dependents_of_node(reader: &Reader, node: &str, endpoints: &Endpoints) -> Result<Cascade, ApiError> {
+    let dependents = endpoints.by_node.get(node).cloned().unwrap_or_default();
+    let mut cascade = Cascade { dependents, keys: Vec::new(), guard: endpoints.guard.clone() };
 
     let settings = Key::from(ResourceKey::global(Kind::FelixConfiguration, format!("node.{node}")).path());
     let stored = reader.get(&settings)?;

@@ -10,7 +10,7 @@ use appliance_resources::{AnyResource, ResourceKey, Status};
 use appliance_storage::{Key, Op, Reader, Record, Revision};
 
 use super::admission::{self, Operation, creation_time, keep_unknown_fields, new_metadata};
-use super::dependents::{After, remaining_dependents};
+use super::dependents::{After, Endpoints, remaining_dependents};
 use super::finalizers::{DeletionStep, deletion_step};
 use super::incoming::Incoming;
 use super::plan::{Purpose, Refused, WritePlan, already_exists, unchanged};
@@ -102,7 +102,8 @@ impl Write<'_> {
     ) -> Result<(WritePlan, Vec<Effect>), Refused> {
         let reader = self.registry.reader();
         let plan = self.new_plan(Purpose::Transaction);
-        let mut builder = PlanBuilder { reader, time: self.author.time, manager: &options.manager, plan };
+        let mut builder =
+            PlanBuilder { reader, time: self.author.time, manager: &options.manager, plan, endpoints: None };
 
         // First note which objects exist afterwards, so that the order of the changes does not matter.
         for change in changes {
@@ -150,6 +151,8 @@ struct PlanBuilder<'a> {
     /// The name of the program that writes, for `managedFields`.
     manager: &'a str,
     plan: WritePlan,
+    /// The stored endpoints, once the deletion of a Node has needed them.
+    endpoints: Option<Endpoints>,
 }
 
 impl PlanBuilder<'_> {
@@ -159,7 +162,7 @@ impl PlanBuilder<'_> {
 
     fn delete(&mut self, key: &ResourceKey, options: &DeleteOptions) -> Result<Effect, ApiError> {
         let object = deletion::find(self.reader, key, options)?;
-        let dependents = remaining_dependents(self.reader, key, &self.plan.changed)?;
+        let dependents = remaining_dependents(self.reader, key, &self.plan.changed, &mut self.endpoints)?;
         self.plan.compare.push(unchanged(&object));
         for condition in dependents.guard {
             self.plan.add_condition(condition);

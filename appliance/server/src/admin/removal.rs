@@ -1,10 +1,12 @@
 //! `POST /cluster/removals`: removes several hosts, selected by name, by label or by how long they have been silent. With `purge`, it also
 //! deletes the objects of each host.
+//!
+//! Each write reads all hosts, and each member applies it. So replicas are removed in *batches*, with one revision for each batch.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_cluster::members::cluster_handle::ClusterHandle;
-use appliance_cluster::members::membership::{self, MembershipError};
+use appliance_cluster::members::membership::{self, MembershipError, REMOVED_AT_ONCE_MAX};
 use appliance_cluster::members::raise_feature_level::why_missing;
 use appliance_cluster::records::feature_level::FLEETS;
 use appliance_cluster::records::{self, MemberId, MemberRecord, RemovedRecord, silent_hosts};
@@ -13,7 +15,7 @@ use appliance_registry::error::ApiError;
 use appliance_registry::planner_source::labels_of_host;
 use appliance_resources::compact::CompactSort;
 use appliance_resources::{Kind, Message, ResourceKey, Status};
-use appliance_storage::Key;
+use appliance_storage::{Author, BULK_OPS_MAX, Key};
 use bytes::Bytes;
 use http::StatusCode;
 
@@ -23,6 +25,9 @@ use crate::call::Call;
 use crate::host_removal::{HostRemoval, Requester};
 use crate::response;
 
+/// The objects that a purge deletes, by the names of their hosts.
+type Objects = BTreeMap<String, Vec<ResourceKey>>;
+
 pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let request: Removal = decode(body)?;
     let cluster = api.cluster();
@@ -31,7 +36,8 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     check(cluster, &request).await?;
 
     let mut removed = Removed::default();
-    for (record, mut host) in select(cluster, &request)? {
+    let mut records = Vec::new();
+    for (record, host) in select(cluster, &request)? {
         let is_own = record.id == cluster.member;
         // A voter, or this member, is removed only if the request names it and does not ask to keep the voters.
         let spares_voters = request.hosts.is_empty() || request.keeps_voters;
@@ -49,25 +55,83 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
             ));
         }
 
-        if request.purge {
-            let removal = HostRemoval {
-                cluster,
-                registry: &api.registry,
-                author: &author,
-                requester: Requester::Operator,
-            };
-            let deleted = if request.dry_run {
-                removal.preview(&record).await?
-            } else {
-                removal.purge(&record).await?
-            };
-            host.own_rules = deleted.iter().filter(|key| is_rule(key)).count();
-        } else if !request.dry_run {
-            membership::remove(cluster, &author, &record.id.to_string()).await?;
-        }
+        records.push(record);
         removed.hosts.push(host);
     }
+
+    if request.purge {
+        let objects = purge(api, &author, records, request.dry_run).await?;
+        for host in &mut removed.hosts {
+            let keys = objects.get(&host.member.name).into_iter().flatten();
+            host.own_rules = keys.filter(|key| is_rule(key)).count();
+        }
+    } else if !request.dry_run {
+        remove(cluster, &author, records).await?;
+    }
     Ok(response::json(StatusCode::OK, &removed))
+}
+
+async fn remove(cluster: &ClusterHandle, author: &Author, hosts: Vec<MemberRecord>) -> Result<(), ApiError> {
+    let (replicas, others): (Vec<_>, Vec<_>) = hosts
+        .into_iter()
+        .partition(|host| host.id != cluster.member && membership::is_replica(cluster, host.id));
+
+    for batch in replicas.chunks(REMOVED_AT_ONCE_MAX) {
+        membership::remove_replicas(cluster, author, batch).await?;
+    }
+    for host in others {
+        membership::remove(cluster, author, &host.id.to_string()).await?;
+    }
+    Ok(())
+}
+
+async fn purge(
+    api: &Api,
+    author: &Author,
+    hosts: Vec<MemberRecord>,
+    dry_run: bool,
+) -> Result<Objects, ApiError> {
+    let cluster = api.cluster();
+    let removal = HostRemoval { cluster, registry: &api.registry, author, requester: Requester::Operator };
+    let objects = api.registry.objects_of_hosts(&hosts.iter().map(|host| host.name.clone()).collect())?;
+
+    if dry_run {
+        for batch in batches(&hosts, &objects, usize::MAX) {
+            removal.preview(batch).await?;
+        }
+        return Ok(objects);
+    }
+
+    let (replicas, others): (Vec<_>, Vec<_>) =
+        hosts.into_iter().partition(|host| membership::is_replica(cluster, host.id));
+    for batch in batches(&replicas, &objects, REMOVED_AT_ONCE_MAX) {
+        removal.purge_replicas(batch).await?;
+    }
+    for host in others {
+        removal.purge(&host).await?;
+    }
+    Ok(objects)
+}
+
+/// Divides the hosts so that the objects of each batch fit into one transaction.
+fn batches<'a>(
+    mut hosts: &'a [MemberRecord],
+    objects: &Objects,
+    hosts_max: usize,
+) -> Vec<&'a [MemberRecord]> {
+    let mut batches = Vec::new();
+    while !hosts.is_empty() {
+        let mut count = 0;
+        let fitting = hosts.iter().take(hosts_max).take_while(|host| {
+            count += objects.get(&host.name).map_or(0, Vec::len);
+            count <= BULK_OPS_MAX
+        });
+
+        let (batch, rest) = hosts.split_at(fitting.count().max(1));
+        batches.push(batch);
+        hosts = rest;
+    }
+    batches
 }
 
 async fn check(cluster: &ClusterHandle, request: &Removal) -> Result<(), ApiError> {
@@ -94,12 +158,14 @@ fn select(cluster: &ClusterHandle, request: &Removal) -> Result<Vec<(MemberRecor
     hosts.compact_sort_by(|one, other| one.name.cmp(&other.name));
 
     // If the request names hosts, keep only those.
-    let mut named = Vec::new();
+    let ids = BTreeSet::from_iter(hosts.iter().map(|record| record.id));
+    let mut named = BTreeSet::new();
     for text in &request.hosts {
         // The id comes first, because a node name may look like an id.
-        let by_id = hosts.iter().find(|record| text.parse() == Ok(record.id));
-        let found = by_id.or_else(|| hosts.iter().find(|record| record.name == *text));
-        named.push(found.ok_or_else(|| MembershipError::Unknown(text.clone()))?.id);
+        let by_id = text.parse().ok().filter(|id| ids.contains(id));
+        let by_name = hosts.get(hosts.partition_point(|record| record.name < *text));
+        let found = by_id.or(by_name.filter(|record| record.name == *text).map(|record| record.id));
+        named.insert(found.ok_or_else(|| MembershipError::Unknown(text.clone()))?);
     }
     hosts.retain(|record| named.is_empty() || named.contains(&record.id));
 
@@ -140,6 +206,9 @@ fn removed_earlier(
 ) -> Result<Vec<MemberRecord>, ApiError> {
     let store = &cluster.records;
 
+    let names = BTreeSet::from_iter(&request.hosts);
+    let ids = BTreeSet::from_iter(request.hosts.iter().filter_map(|host| host.parse::<MemberId>().ok()));
+
     let mut by_name = BTreeMap::new();
     for tombstone in store.list_local::<RemovedRecord>(records::REMOVED)? {
         let RemovedRecord { name, at, .. } = tombstone.value;
@@ -147,7 +216,7 @@ fn removed_earlier(
             continue;
         };
 
-        let is_named = request.hosts.iter().any(|host| *host == name || host.parse() == Ok(id));
+        let is_named = names.contains(&name) || ids.contains(&id);
         if is_named
             && members.iter().all(|member| member.name != name)
             && store.reader().contains(&Key::from(ResourceKey::global(Kind::Node, &name).path()))

@@ -383,3 +383,32 @@ async fn write_without_a_change_names_the_trial_that_overrides_it() {
         assert!(warnings.contains("as trial t-"), "{path}: {warnings}");
     }
 }
+
+#[tokio::test]
+async fn replicas_are_removed_in_one_revision() {
+    for purge in [false, true] {
+        let api = protected().await;
+        for number in 2..=5 {
+            join(&api, number).await;
+        }
+        run(&api, json!({"allow": {"ports": ["81/tcp", "83/tcp"], "to": ["n3"]}})).await;
+        let reader = api.registry.reader();
+        let before = reader.revision();
+
+        for (dry_run, revision) in [(true, before), (false, before.next())] {
+            let request = json!({"hosts": ["n2", "n3", "n4"], "purge": purge, "dryRun": dry_run});
+            let removed = api.post("/cluster/removals", request).await.value();
+            let own_rules = |host: usize| removed["hosts"][host]["ownRules"].as_u64().unwrap_or_default();
+
+            assert_eq!([0, 1, 2].map(own_rules), [0, if purge { 2 } else { 0 }, 0], "{removed}");
+            assert_eq!(reader.revision(), revision, "{removed}");
+        }
+
+        let members = api.cluster.records.members_local().unwrap();
+        assert_eq!(Vec::from_iter(members.iter().map(|member| member.name.as_str())), ["n1", "n5"]);
+        let tombstones = api.cluster.records.last_removed_local().unwrap();
+        assert_eq!(Vec::from_iter(tombstones.values().map(|removed| removed.value.purged)), [purge; 3]);
+        assert_eq!(api.get("hostendpoints/protected-n4").await.code, if purge { 404 } else { 200 });
+        assert_eq!(api.get("hostendpoints/protected-n5").await.code, 200);
+    }
+}

@@ -1,5 +1,7 @@
 //! `member remove`: removes one host, a stolen host (`--stolen`), or all hosts that match names, labels or `--silent-for`.
 
+use std::slice;
+
 use appliance_protocol::admin_plan::AdminChange;
 use appliance_protocol::members::{MemberChange, MemberName, Removal, Removed, RemovedHost};
 use appliance_resources::Message;
@@ -7,15 +9,20 @@ use appliance_resources::compact::CollectMap;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 
 use super::args::MemberRemove;
-use super::{cluster_status, message_line, post, print_message};
+use super::{cluster_error, cluster_status, message_line, post, print_message};
+use crate::client::Client;
 use crate::client::route::DryRunOnly;
 use crate::console::printout::Printout;
 use crate::environment::Environment;
+use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::table::Table;
 use crate::views::cluster::members;
 use crate::views::words::{duration, many};
-use crate::write::gate::{Consent, Untried};
+use crate::write::gate::{Checked, Consent, Untried};
+
+/// Upper limit for the hosts of one request. The node removes that many replicas in one revision.
+const BATCH_MAX: usize = 100;
 
 pub(super) async fn run(args: &MemberRemove, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let has_only_names = args.labels.is_empty() && args.silent_for.is_none() && !args.purge && !args.dry_run;
@@ -31,7 +38,7 @@ pub(super) async fn run(args: &MemberRemove, env: &mut Environment) -> Result<Ex
     }
 }
 
-/// Lets the node select the hosts in a dry run, lists them, and removes them one by one after a confirmation.
+/// Lets the node select the hosts in a dry run, lists them, and removes them after a confirmation.
 async fn remove_several(args: &MemberRemove, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
     let request = Removal {
@@ -65,17 +72,9 @@ async fn remove_several(args: &MemberRemove, env: &mut Environment) -> Result<Ex
     }
     let checked = untried.pass(env, Consent::always(args.yes, question(hosts.len(), args.purge)))?;
 
-    // Each request has the conditions again, so a host stays if it has returned since the question.
     let mut names = Vec::new();
-    for RemovedHost { member: MemberName { id, name }, .. } in &hosts {
-        let request = Removal { hosts: vec![id.clone()], dry_run: false, ..request.clone() };
-        let response = post(&client, &checked, &request).await;
-        let removed = response.map_err(|why| why.context(format!("cannot remove {name}: ")))?;
-
-        let result =
-            if removed.hosts.is_empty() { "stays, because it does not match any more" } else { "is removed" };
-        env.console.out(&format!("{name} {result}.\n"));
-        names.extend(removed.hosts.into_iter().map(|host| host.member.name));
+    for batch in hosts.chunks(BATCH_MAX) {
+        names.extend(remove_batch(env, &client, &checked, &request, batch).await?);
     }
 
     if !args.purge && !names.is_empty() {
@@ -85,6 +84,46 @@ async fn remove_several(args: &MemberRemove, env: &mut Environment) -> Result<Ex
         env.console.say(note.ctl(format!("member remove {} --purge", names.join(" "))).then("\n"));
     }
     Ok(ExitStatus::Success)
+}
+
+/// Removes hosts of the preview `request`, and returns the names of those that are gone. Each request has the conditions again, so a host
+/// stays if it has returned since the question.
+async fn remove_batch(
+    env: &mut Environment,
+    client: &Client,
+    checked: &Checked,
+    request: &Removal,
+    batch: &[RemovedHost],
+) -> Result<Vec<String>, CommandError> {
+    let removal_of = |hosts: &[RemovedHost]| Removal {
+        hosts: hosts.iter().map(|host| host.member.id.clone()).collect(),
+        dry_run: false,
+        ..request.clone()
+    };
+
+    // If the batch fails, its hosts are removed one by one, so that the error names its host. The node refuses an unknown host before it
+    // removes any, but another error can come after some are gone.
+    let together = if batch.len() > 1 { Some(client.write(checked, &removal_of(batch)).await) } else { None };
+    let is_unknown = |error: &ClientError| matches!(error, ClientError::Api(error) if error.code == 404);
+    let may_be_done_in_part = matches!(&together, Some(Err(error)) if !is_unknown(error));
+
+    let mut names = Vec::new();
+    for host in batch {
+        let MemberName { id, name } = &host.member;
+        let is_removed = match &together {
+            Some(Ok(removed)) => removed.hosts.iter().any(|host| host.member.id == *id),
+            _ => match client.write(checked, &removal_of(slice::from_ref(host))).await {
+                Ok(removed) => !removed.hosts.is_empty(),
+                Err(error) if may_be_done_in_part && is_unknown(&error) => true,
+                Err(error) => return Err(cluster_error(error).context(format!("cannot remove {name}: "))),
+            },
+        };
+
+        let result = if is_removed { "is removed" } else { "stays, because it does not match any more" };
+        env.console.out(&format!("{name} {result}.\n"));
+        names.extend(is_removed.then(|| name.clone()));
+    }
+    Ok(names)
 }
 
 fn table(hosts: &[RemovedHost], purges: bool) -> String {

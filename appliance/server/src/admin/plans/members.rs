@@ -29,9 +29,7 @@ pub(super) async fn remove(api: &Api, named: &[String], purges: bool) -> Result<
 
     let mut deleted = Vec::from_iter(endpoints_using_reports(&stored, &hosts).map(|(key, _)| key));
     if purges {
-        for host in &hosts {
-            deleted.extend(api.registry.objects_of_host(host)?);
-        }
+        deleted.extend(api.registry.objects_of_hosts(&hosts)?.into_values().flatten());
     }
     without(api, &hosts, deleted)
 }
@@ -75,7 +73,7 @@ pub(super) async fn leave(api: &Api, opens: bool) -> Result<Step, ApiError> {
     let name = &api.cluster().node_name;
     let own = BTreeSet::from([name.clone()]);
 
-    let mut deleted = api.registry.objects_of_host(name)?;
+    let mut deleted = api.registry.objects_of_hosts(&own)?.remove(name).unwrap_or_default();
     deleted.retain(|key| matches!(key.kind, Kind::HostEndpoint | Kind::WorkloadEndpoint));
     let mut step = without(api, &own, deleted)?;
 
