@@ -88,9 +88,13 @@ fn report(probe: &str, checks: &[Check], verbose: bool) -> (StatusCode, String) 
 pub(crate) async fn metrics(api: &Api, call: &Call<'_>) -> Answer {
     const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
-    let text = api.options.metrics.encode(MemberGauges::read(api.cluster()).await?).map_err(|error| {
-        ApiError::from(appliance_resources::Status::internal(format!("cannot encode the metrics: {error}")))
-    })?;
+    let text = api.options.metrics.encode(MemberGauges::read(api.cluster(), &api.registry).await?).map_err(
+        |error| {
+            ApiError::from(appliance_resources::Status::internal(format!(
+                "cannot encode the metrics: {error}"
+            )))
+        },
+    )?;
     Ok(match accept::prefers_prometheus_text(call.accept()) {
         true => typed(StatusCode::OK, PROMETHEUS_TEXT, to_prometheus_text(&text).into_bytes()),
         false => typed(StatusCode::OK, OPEN_METRICS, text.into_bytes()),

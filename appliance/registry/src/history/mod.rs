@@ -12,6 +12,7 @@
 
 pub(crate) mod archive;
 pub mod compaction;
+mod enforced;
 pub(crate) mod index;
 pub(crate) mod limit;
 pub(crate) mod past;

@@ -12,6 +12,7 @@ use appliance_storage::{Author, Event, Fatal, Key, Outline, PastChange, Reader, 
 use tokio::sync::Semaphore;
 
 use super::archive;
+use super::enforced::{EnforcedChanges, is_enforced};
 use super::index::Index;
 use super::retention::{Class, is_ban, is_policy};
 use crate::parallel::{self, MayContinue, in_parts};
@@ -25,6 +26,7 @@ pub struct History {
     reader: Reader,
     index: Arc<Mutex<Index>>,
     reads: Arc<Semaphore>,
+    enforced: Arc<EnforcedChanges>,
 }
 
 /// Why the records of a revision cannot be listed.
@@ -51,8 +53,14 @@ fn removed_version(key: &Key, wanted: Revision, oldest: Revision) -> String {
 type PastRecords = Vec<(Key, Option<Record>)>;
 
 impl History {
-    pub(crate) fn new(reader: Reader) -> History {
-        History { reader, index: Arc::default(), reads: Arc::new(Semaphore::new(READS_MAX)) }
+    /// A history with empty caches. The registry has the one that all requests share.
+    pub fn new(reader: Reader) -> History {
+        History {
+            reader,
+            index: Arc::default(),
+            reads: Arc::new(Semaphore::new(READS_MAX)),
+            enforced: Arc::default(),
+        }
     }
 
     pub(crate) fn reader(&self) -> &Reader {
@@ -80,6 +88,25 @@ impl History {
     pub async fn revisions_without_bans(&self) -> Result<Vec<Revision>, Fatal> {
         let classes = self.classes().await?.into_iter();
         Ok(classes.filter(|(_, class)| *class != Class::Ban).map(|(revision, _)| revision).collect())
+    }
+
+    /// The newest recent revision that passes `is_wanted` and changes an object that hosts enforce.
+    pub fn recent_enforced(&self, is_wanted: &dyn Fn(Revision) -> bool) -> Option<u64> {
+        self.enforced.find(&self.reader, is_wanted).map(|revision| revision.0)
+    }
+
+    /// The last revision that changes an object that hosts enforce, or 0.
+    pub fn last_enforced(&self) -> Result<u64, Fatal> {
+        if let Some(recent) = self.recent_enforced(&|_| true) {
+            return Ok(recent);
+        }
+
+        for revision in self.revisions()?.into_iter().rev() {
+            if self.outline(revision)?.as_ref().is_some_and(is_enforced) {
+                return Ok(revision.0);
+            }
+        }
+        Ok(0)
     }
 
     /// The last revision until a time, in whole seconds since 1970. `None` if the history begins later. If clocks were set back,

@@ -64,7 +64,7 @@ pub(crate) async fn get(api: &Api, call: &Call<'_>) -> Answer {
             let history =
                 Some(History { bytes, limit_bytes, oldest_revision, oldest_time, complete_revision });
 
-            status.policy_revision = Some(host_reports::last_policy(&api.registry)?);
+            status.policy_revision = Some(api.registry.history().last_enforced()?);
             let head = api.registry.reader().history_hash();
             let (revision, history_hash) = (Some(head.revision.0), Some(head.hash.to_string()));
             Ok(json(StatusCode::OK, &ClusterStatus { history, revision, history_hash, ..status }))
@@ -194,7 +194,7 @@ pub(crate) async fn status(api: &Api) -> Result<ClusterStatus, ApiError> {
         raft: &raft,
         tick: cluster.tick,
         revision: reader.revision().0,
-        policy_revision: settled_policy(reader),
+        policy_revision: settled_policy(&api.registry),
         feature_level: feature_level::of_cluster(reader)?,
         records: &cluster.records.members_local()?,
         absent: &cluster.records.absent_local()?.into_iter().map(|host| host.value).collect::<Vec<_>>(),

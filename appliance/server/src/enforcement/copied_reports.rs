@@ -11,6 +11,7 @@ use appliance_cluster::records::MemberId;
 use appliance_cluster::records::feature_level::SILENT_HOSTS;
 use appliance_protocol::enforcement::LagCause;
 use appliance_registry::bans;
+use appliance_registry::history::History;
 use appliance_resources::compact::CollectMap;
 use appliance_storage::{Reader, Revision};
 use tokio::sync::watch;
@@ -33,6 +34,7 @@ pub(super) type Revisions = BTreeMap<MemberId, u64>;
 /// Keeps the copy current, until the store stops.
 pub(super) async fn run(cluster: &ClusterHandle, copy: watch::Sender<Revisions>) {
     let reader = cluster.records.reader();
+    let history = History::new(reader.clone());
 
     // The last revision for which no further copy is needed.
     let mut covered = 0;
@@ -57,7 +59,7 @@ pub(super) async fn run(cluster: &ClusterHandle, copy: watch::Sender<Revisions>)
             continue;
         }
 
-        let last_change = host_reports::find_recent(reader, |_| true);
+        let last_change = history.recent_enforced(&|_| true);
         sleep(delay).await;
         if delay == DELAY_MAX {
             // This is the last attempt for these changes.

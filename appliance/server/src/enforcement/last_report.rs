@@ -9,6 +9,7 @@ use appliance_cluster::records::feature_level::SILENT_HOSTS;
 use appliance_cluster::records::silent_hosts::{self, SilentRecord};
 use appliance_cluster::records::{MemberId, Other, author, record_store};
 use appliance_protocol::enforcement::LagCause;
+use appliance_registry::history::History;
 use appliance_resources::NodeReportStatus;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -28,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Waits until the leader knows that this host enforces the changes in its store. The tasks of the node must still run.
 pub async fn wait_until_received(cluster: &ClusterHandle, report: watch::Receiver<NodeReportStatus>) {
     let waiting = async {
-        let last_change = host_reports::find_recent(cluster.records.reader(), |_| true);
+        let last_change = History::new(cluster.records.reader().clone()).recent_enforced(&|_| true);
         let wanted = last_change.max(Some(report.borrow().revision));
 
         // Poll while the leader's report of this host is older. Give up if the leader does not respond, or if this host has a problem that

@@ -8,6 +8,7 @@ use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::records::MemberRecord;
 use appliance_cluster::status::node_reports::HostStatus;
 use appliance_registry::error::ApiError;
+use appliance_registry::registry::Registry;
 use appliance_resources::EnforcementState;
 use appliance_resources::host::state::{GapKind, HostState};
 use prometheus_client::collector::Collector;
@@ -76,7 +77,7 @@ const GAUGES: [Gauge; 7] = [
 impl MemberGauges {
     /// Fetches the reports. The result has no members without a leader, or on a replica: if all hosts are scraped, the number of series
     /// must not grow with the square of their number.
-    pub(crate) async fn read(cluster: &ClusterHandle) -> Result<MemberGauges, ApiError> {
+    pub(crate) async fn read(cluster: &ClusterHandle, registry: &Registry) -> Result<MemberGauges, ApiError> {
         let mut gauges = MemberGauges { own_name: cluster.node_name.to_string(), members: Vec::new() };
         if cluster.records.raft().status().is_replica {
             return Ok(gauges);
@@ -84,7 +85,7 @@ impl MemberGauges {
         let Some(mut reports) = host_reports::of_leader(cluster).await? else {
             return Ok(gauges);
         };
-        let policy_revision = host_reports::settled_policy(cluster.records.reader());
+        let policy_revision = host_reports::settled_policy(registry);
         for record in cluster.records.members_local()? {
             let mut report = reports.remove(&record.id);
             let state = report.as_mut().and_then(|report| report.host_state.take()).unwrap_or_default();
