@@ -3,6 +3,7 @@
 
 use appliance_protocol::OpenEnum::Known;
 use appliance_resources::EnforcementState::Enforcing;
+use appliance_resources::compact::CompactSort;
 use appliance_resources::{EndpointState, Kind, ResourceKey};
 use serde_json::Value;
 
@@ -14,6 +15,7 @@ use crate::output::table::Table;
 
 /// The reports of all nodes.
 pub(super) struct Reports {
+    /// In the order of the names of their nodes.
     reports: Vec<NodeReport>,
     refused: Vec<NotEnforced>,
 }
@@ -28,8 +30,10 @@ struct Enforcement {
 
 impl Reports {
     pub(super) fn new(list: &Value) -> Reports {
-        let reports = NodeReport::read_list(list);
+        let mut reports = NodeReport::read_list(list);
         let refused = node_reports::not_enforced(&reports);
+
+        reports.compact_sort_by(|one, other| one.node.cmp(&other.node));
         Reports { reports, refused }
     }
 
@@ -47,11 +51,12 @@ impl Reports {
         let Some(reported) = self.entry(&node, &target.to_string()) else { return lines };
         lines += &line("Interfaces", &[reported.interfaces.join(", ")]);
 
+        let traffic = &relations::traffic_by_name(policies);
         let directions = [("ingress", &reported.ingress_policies), ("egress", &reported.egress_policies)];
         let rows = directions.into_iter().flat_map(|(direction, names)| {
             names.iter().map(move |policy| {
                 let (tier, name) = policy.split_once('/').unwrap_or(("", policy));
-                [direction, tier, name, relations::traffic(policies, name)].map(str::to_string).to_vec()
+                [direction, tier, name, traffic.get(name).unwrap_or(&"")].map(str::to_string).to_vec()
             })
         });
         let rows: Vec<_> = rows.collect();
@@ -156,7 +161,8 @@ impl Reports {
     }
 
     fn report(&self, node: &str) -> Option<&NodeReport> {
-        self.reports.iter().find(|report| report.node == node)
+        let position = self.reports.partition_point(|report| report.node.as_str() < node);
+        self.reports.get(position).filter(|report| report.node == node)
     }
 }
 

@@ -1,6 +1,8 @@
 //! Finds the related objects for `describe`: the endpoints that a policy or a profile selects, the policies that use a network set, and the
 //! policies of a tier.
 
+use std::collections::BTreeMap;
+
 use appliance_resources::compact::{CollectMap, CompactSort};
 use appliance_resources::{Kind, Labels, Selector};
 use serde_json::Value;
@@ -69,13 +71,16 @@ pub(super) fn selected<'a>(
     endpoints.iter().filter(selects).map(|(kind, endpoint)| (*kind, endpoint)).collect()
 }
 
-/// The packets to which an enforced policy applies at a host endpoint. `name` begins with the namespace, if there is one.
-pub(super) fn traffic(policies: &Objects, name: &str) -> &'static str {
-    let is_meant = |(kind, policy): &&(Kind, Value)| {
-        let is_staged = kind.enforced_kind().is_some();
-        !is_staged && object::key(*kind, policy).full_name() == name
-    };
-    let Some((kind, policy)) = policies.iter().find(is_meant) else { return "" };
+/// For each enforced policy, the packets to which it applies at a host endpoint. A name begins with the namespace, if there is one.
+pub(super) fn traffic_by_name(policies: &Objects) -> BTreeMap<String, &'static str> {
+    let mut by_name = BTreeMap::new();
+    for (kind, policy) in policies.iter().filter(|(kind, _)| kind.enforced_kind().is_none()) {
+        by_name.entry(object::key(*kind, policy).full_name()).or_insert(traffic(*kind, policy));
+    }
+    by_name
+}
+
+fn traffic(kind: Kind, policy: &Value) -> &'static str {
     let has = |flag: &str| policy["spec"][flag] == true;
     match (has("doNotTrack"), has("preDNAT"), has("applyOnForward")) {
         _ if kind.namespaced() => "workload",
