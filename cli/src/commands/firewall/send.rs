@@ -3,7 +3,8 @@
 
 use appliance_resources::command::{CommandSpec, CommandStatus, WarningReason};
 use appliance_resources::expiry::{EARLIEST, Time};
-use appliance_resources::{Message, yaml};
+use appliance_resources::kinds::trial;
+use appliance_resources::{FailureCause, Message, yaml};
 use serde_json::json;
 
 use super::post::{is_import, post};
@@ -38,6 +39,8 @@ pub(crate) struct PendingCommand {
     has_plan: bool,
     /// The result of `examine`.
     examined: Option<Examined>,
+    /// Whether the real write is a trial that the command line has not asked for, and that `--now` avoids.
+    has_unasked_trial: bool,
 }
 
 impl PendingCommand {
@@ -48,7 +51,14 @@ impl PendingCommand {
         }
         env.console.outcome().record().intent = Intent::of(&spec);
 
-        Ok(PendingCommand { client: env.client()?, spec, preview: None, has_plan: false, examined: None })
+        Ok(PendingCommand {
+            client: env.client()?,
+            spec,
+            preview: None,
+            has_plan: false,
+            examined: None,
+            has_unasked_trial: false,
+        })
     }
 
     /// Makes the change, or tries it, and prints the result.
@@ -79,6 +89,7 @@ impl PendingCommand {
                 return self.try_out(env, &flags.trial, |env, status| print(env, flags, status)).await;
             }
             Passage::Trial(TrialCause::Risk) => {
+                self.has_unasked_trial = has_now_flag;
                 let examined = self.examine(env).await?;
                 let trial = automatic::announce(env, examined.risk(), has_now_flag);
                 return self.try_out(env, &trial, |env, status| print(env, flags, status)).await;
@@ -193,6 +204,21 @@ impl PendingCommand {
         Ok(self.preview.insert(status))
     }
 
+    /// The result of a dry run. It has the objects only if `flags` or a later step need them, because they can be tens of megabytes.
+    pub(super) async fn lean_preview(
+        &mut self,
+        env: &Environment,
+        flags: &ChangeFlags,
+    ) -> Result<CommandStatus, ClientError> {
+        let are_shown =
+            flags.objects().is_some() || flags.impact || env.console.will_show_view(OutputFormat::Table);
+        if are_shown || self.client.knows_ssh() || flags.trial.confirm.is_some() {
+            return self.preview().await.cloned();
+        }
+
+        post(&self.client, &self.spec, &DryRunOnly).await
+    }
+
     /// The objects that the command would write and delete.
     pub(crate) async fn changes(&mut self) -> Result<Vec<Change>, ClientError> {
         Ok(change::of_status(self.preview().await?))
@@ -205,6 +231,10 @@ impl PendingCommand {
         kind: WriteKind,
         choice: Choice,
     ) -> Result<Passage, CommandError> {
+        let of_real_write =
+            gate::certain_trial(env, &self.client, kind, Choice { is_dry_run: false, ..choice });
+        self.has_unasked_trial = matches!(of_real_write, Ok(Some(TrialCause::Usual)));
+
         match gate::certain_trial(env, &self.client, kind, choice)? {
             Some(cause) => Ok(Passage::Trial(cause)),
             None => self.examine(env).await?.pass(env, kind, choice),
@@ -237,6 +267,15 @@ impl PendingCommand {
             self.client.outcome().record().way_back = Some(way_back);
         }
         warn(env, &status);
+
+        // Only a dry run gets here with such a trial. It does not fail, because it is also the preview for `--now`.
+        let objects = status.written.len() + status.deleted.len();
+        if self.has_unasked_trial && objects > trial::OBJECTS_MAX {
+            env.console.warn(format!(
+                "this change has {objects} rules and other objects, but its trial can have only {}. So it needs --now",
+                trial::OBJECTS_MAX
+            ));
+        }
         Ok(self.without_listed_rules(env, status))
     }
 
@@ -288,7 +327,10 @@ impl PendingCommand {
         }
 
         // A command that changes nothing needs nobody who can confirm it.
-        if self.preview().await.map_err(start::refusal)?.changed == Some(true) {
+        let has_unasked_trial = self.has_unasked_trial && !is_import(&self.spec);
+        if self.preview().await.map_err(|error| refusal_of_trial(error, has_unasked_trial))?.changed
+            == Some(true)
+        {
             let client = start::checked_client(env, flags)?;
             start::check_probes(flags).await?;
             self.examine(env).await?;
@@ -333,6 +375,16 @@ impl PendingCommand {
 /// What these flags ask of the gate.
 pub(super) fn choice(flags: &ChangeFlags, now: bool) -> Choice {
     Choice { is_dry_run: flags.is_dry_run(), now, confirm: flags.trial.confirm.is_some() }
+}
+
+/// The node advises several smaller trials. A user who has asked for no trial must also learn how to do without one.
+fn refusal_of_trial(error: ClientError, has_unasked_trial: bool) -> CommandError {
+    let error = start::refusal(error);
+    if !has_unasked_trial || error.cause != FailureCause::TooLargeForTrial {
+        return error;
+    }
+
+    error.then(Message::default().either("", ". Or check the change with --dry-run, and add --now"))
 }
 
 /// Prints the warnings that are not printed yet.

@@ -89,7 +89,14 @@ impl Endpoint {
         policies.map(|policy| &**policy).chain(self.deciding_profiles(stage))
     }
 
-    /// The same with a list for each tier and each profile.
+    /// Like [`Endpoint::rules`], but without most of the policies that cannot match a packet for this port.
+    pub(super) fn rules_for(&self, stage: Stage, port: u16) -> impl Iterator<Item = &Rules> {
+        let tiers = self.tiers.get(&stage).into_iter().flatten();
+        let policies = tiers.flat_map(move |tier| tier.policies_for(Some(port)));
+        policies.map(|policy| &**policy).chain(self.deciding_profiles(stage))
+    }
+
+    /// Like [`Endpoint::rules`], with a list for each tier and each profile.
     pub(super) fn policy_lists(&self, stage: Stage) -> impl Iterator<Item = Vec<&Rules>> {
         let tiers = self.tiers.get(&stage).into_iter().flatten();
         let policies = tiers.map(|tier| tier.policies.iter().map(|policy| &**policy).collect());

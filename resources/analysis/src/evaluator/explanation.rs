@@ -113,7 +113,7 @@ impl Evaluator {
                     && !rule.excludes_port(seen.destination.port())
                     && rule.mismatch(&seen).is_none()
             };
-            for policy in endpoint.rules(stage) {
+            for policy in endpoint.rules_for(stage, seen.destination.port()) {
                 let rules = policy.of(direction);
                 if let Some(index) = rules.iter().position(matches)
                     && is_wanted(&policy.key)

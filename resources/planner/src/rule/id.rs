@@ -85,7 +85,7 @@ impl RuleId {
     pub fn of_policy(policy: &AnyResource) -> Option<RuleId> {
         let mut words = policy.meta().annotations.get(COMMAND)?.split(' ').peekable();
         let action = if words.next()? == "allow" { Action::Allow } else { Action::Deny };
-        let ports = *Ports::parse(&[words.next()?.to_owned()], "").ok()?.first()?;
+        let ports = parse_ports(words.next()?)?;
         let is_outgoing = words.next_if_eq(&"--out").is_some();
         let is_forwarded = words.next_if_eq(&"--forward").is_some();
 
@@ -123,6 +123,11 @@ impl RuleId {
             is_local: words.next() == Some("--local"),
         };
         (id.key() == policy.key()).then_some(id)
+    }
+
+    /// The ports that [`RuleId::of_policy`] would find. This is much faster, so a search among all policies begins with it.
+    pub(crate) fn ports_of_policy(policy: &AnyResource) -> Option<Ports> {
+        parse_ports(policy.meta().annotations.get(COMMAND)?.split(' ').nth(1)?)
     }
 
     /// The ports of the rule.
@@ -205,8 +210,7 @@ impl RuleId {
     }
 
     pub(crate) fn key(&self) -> ResourceKey {
-        let command = self.command();
-        ResourceKey::global(Kind::GlobalNetworkPolicy, format!("{}-{}", slug(&command), short_hash(&command)))
+        ResourceKey::global(Kind::GlobalNetworkPolicy, policy_name(&self.command()))
     }
 
     /// The content of its policy, with all defaults.
@@ -415,6 +419,15 @@ impl RuleId {
     fn client_and_server<T>(&self, own: T, other: T) -> (T, T) {
         if self.direction == PolicyType::Ingress { (other, own) } else { (own, other) }
     }
+}
+
+/// The name of the policy for a [`RuleId::command`].
+pub(super) fn policy_name(command: &str) -> String {
+    format!("{}-{}", slug(command), short_hash(command))
+}
+
+fn parse_ports(word: &str) -> Option<Ports> {
+    Ports::parse(&[word.to_owned()], "").ok()?.first().copied()
 }
 
 /// `443/tcp from anywhere to web1`.

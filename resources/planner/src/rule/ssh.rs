@@ -8,7 +8,9 @@ use std::collections::BTreeSet;
 use appliance_resources::command::WarningReason;
 use appliance_resources::protection::SSH_PORT;
 use appliance_resources::rule::interface;
-use appliance_resources::{Action, Message, PolicyType, ProtoPort, ProtocolName, Selector, parse_net};
+use appliance_resources::{
+    Action, AnyResource, Message, PolicyType, ProtoPort, ProtocolName, Selector, parse_net,
+};
 
 use super::id::RuleId;
 use crate::fleet::{Fleet, Host};
@@ -68,7 +70,16 @@ pub(crate) fn check_earlier_rules(
     hosts: &[&Host],
     plan: &mut ObjectPlan,
 ) -> Result<(), PlanError> {
-    for policy in &fleet.policies(plan)? {
+    let ssh_ports: BTreeSet<u16> = hosts.iter().flat_map(|host| &host.ssh.ports).copied().collect();
+    if ssh_ports.is_empty() {
+        return Ok(());
+    }
+    let is_for_ssh = |policy: &&AnyResource| {
+        let ports = RuleId::ports_of_policy(policy);
+        ports.is_some_and(|ports| ssh_ports.iter().any(|port| ports.has(ProtocolName::Tcp, *port)))
+    };
+
+    for policy in fleet.policies(plan)?.iter().filter(is_for_ssh) {
         let Some(id) = RuleId::of_policy(policy)
             .filter(|id| id.direction == PolicyType::Ingress && id.forward.is_none())
         else {

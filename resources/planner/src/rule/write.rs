@@ -9,7 +9,7 @@ use appliance_resources::expiry::Time;
 use appliance_resources::protection::{COMMAND, COMMENT};
 use appliance_resources::{Action, AnyResource, GlobalNetworkPolicy, Message, ObjectMeta};
 
-use super::id::{Ends, RuleId};
+use super::id::{Ends, RuleId, policy_name};
 use super::periods::{NamedOptions, Periods};
 use super::profiles::{Addition, Holders, Profiles};
 use crate::plan::{ObjectPlan, metadata};
@@ -198,8 +198,9 @@ pub(crate) fn policy(
     comment: Option<&str>,
     stored: Option<&AnyResource>,
 ) -> Result<AnyResource, String> {
-    let mut metadata = metadata(&id.key().name, stored);
-    metadata.annotations.insert(COMMAND.to_owned(), id.command());
+    let command = id.command();
+    let mut metadata = metadata(&policy_name(&command), stored);
+    metadata.annotations.insert(COMMAND.to_owned(), command);
     set_comment(&mut metadata, comment);
 
     Ok(GlobalNetworkPolicy { metadata, spec: id.spec(ends, periods)? }.into())

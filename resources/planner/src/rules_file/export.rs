@@ -19,7 +19,7 @@ const COMMENT_OBJECTS_MAX: usize = 50;
 /// A plan without a change, which has the lines of the file.
 pub(crate) fn plan(source: &dyn Source) -> Result<ObjectPlan, PlanError> {
     let (objects, unchanged) = (Objects::read(source)?, ObjectPlan::default());
-    let state = objects.state(&unchanged);
+    let state = objects.state(&unchanged, &|_| None);
     let lines = state.lines();
 
     let mut plan = ObjectPlan::default();

@@ -44,6 +44,9 @@ const KINDS: [Kind; 10] = [
 /// The objects of these kinds, without bans.
 pub(super) struct Objects(BTreeMap<ResourceKey, AnyResource>);
 
+/// Finds the rule of an unedited policy by the name of that policy.
+pub(super) type KnownRules<'a> = &'a dyn Fn(&str) -> Option<RuleId>;
+
 /// The objects, sorted by their meaning for a rules file.
 #[derive(Default)]
 pub(super) struct State<'a> {
@@ -110,8 +113,8 @@ impl Objects {
         self.0.get(key)
     }
 
-    /// The state after a plan.
-    pub(super) fn state<'a>(&'a self, plan: &'a ObjectPlan) -> State<'a> {
+    /// The state after a plan. `known` has the rules that need not be recognised from their policies, which is slow.
+    pub(super) fn state<'a>(&'a self, plan: &'a ObjectPlan, known: KnownRules<'_>) -> State<'a> {
         let mut objects: BTreeMap<&ResourceKey, &AnyResource> = self.0.iter().collect();
         for step in plan.changes() {
             match &step.operation {
@@ -121,14 +124,19 @@ impl Objects {
         }
         let mut state = State::default();
         for object in objects.values() {
-            state.add(object, &objects);
+            state.add(object, &objects, known);
         }
         state
     }
 }
 
 impl<'a> State<'a> {
-    fn add(&mut self, object: &'a AnyResource, all: &BTreeMap<&ResourceKey, &'a AnyResource>) {
+    fn add(
+        &mut self,
+        object: &'a AnyResource,
+        all: &BTreeMap<&ResourceKey, &'a AnyResource>,
+        known: KnownRules<'_>,
+    ) {
         let name = object.meta().name.as_str();
         match object {
             AnyResource::Node(_) => {
@@ -141,7 +149,10 @@ impl<'a> State<'a> {
                 self.hosts.insert(host, Protection { settings: Settings::of(endpoint), ssh });
             }
             AnyResource::HostEndpoint(_) => self.in_yaml.push(object),
-            AnyResource::GlobalNetworkPolicy(_) | AnyResource::NetworkPolicy(_) => self.add_policy(object),
+            AnyResource::GlobalNetworkPolicy(_) => {
+                self.add_policy(object, known(name).or_else(|| RuleId::of_unedited(object)));
+            }
+            AnyResource::NetworkPolicy(_) => self.add_policy(object, None),
             AnyResource::NatPolicy(_) => match NatRule::of(object) {
                 // A timed command that is stored as two objects is listed only once.
                 Some(rule) if rule.nat.end.is_some() && rule.is_leaving_half => {}
@@ -164,8 +175,8 @@ impl<'a> State<'a> {
         }
     }
 
-    fn add_policy(&mut self, policy: &'a AnyResource) {
-        let Some(id) = RuleId::of_unedited(policy) else {
+    fn add_policy(&mut self, policy: &'a AnyResource, id: Option<RuleId>) {
+        let Some(id) = id else {
             if !is_shared(policy) {
                 self.in_yaml.push(policy);
                 self.other_users.push(policy);

@@ -50,6 +50,8 @@ struct Planner<'a> {
     new_contents: Vec<String>,
     /// The lines that give a list another content.
     lines_of_changed_lists: BTreeSet<u64>,
+    /// The rules that the lines write, by the names of their policies.
+    written_rules: BTreeMap<String, RuleId>,
 }
 
 /// What a line asks of one rule.
@@ -62,7 +64,7 @@ struct Wanted<'a> {
 impl RulesFile {
     pub(crate) fn plan(&self, source: &dyn Source, facts: &Facts) -> Result<ObjectPlan, PlanError> {
         let (objects, unchanged) = (Objects::read(source)?, ObjectPlan::default());
-        let state = &objects.state(&unchanged);
+        let state = &objects.state(&unchanged, &|_| None);
         let mut planner = Planner {
             file: self,
             source,
@@ -72,6 +74,7 @@ impl RulesFile {
             plan: ObjectPlan::default(),
             new_contents: Vec::new(),
             lines_of_changed_lists: BTreeSet::new(),
+            written_rules: BTreeMap::new(),
         };
 
         let hosts = planner.plan_hosts()?;
@@ -199,12 +202,12 @@ impl<'a> Planner<'a> {
                         return Err(PlanError::on_line(*line, why));
                     }
                     Some(_) => {}
-                    None if self.stored_rule(&key) != Some(wanted) => new.push(id),
+                    None if self.stored_rule(&key) != Some(wanted) => new.push((key, id)),
                     None => {
                         if let Some(name) = self.name_that_has_left_dns(&key) {
                             self.new_contents
                                 .push(format!("{}: {name} is a host or a list now", id.command()));
-                            new.push(id);
+                            new.push((key, id));
                         }
                     }
                 }
@@ -218,8 +221,9 @@ impl<'a> Planner<'a> {
             if prepared.insert(rules.common.without_ports_and_addresses().command()) {
                 on_line(*line, rules.prepare(self.source, &mut self.plan, &ends, self.facts))?;
             }
-            for id in &new {
-                on_line(*line, self.put_rule(id, &ends, wanted))?;
+            for (key, id) in new {
+                on_line(*line, self.put_rule(&key, &id, &ends, wanted))?;
+                self.written_rules.insert(key.name, id);
             }
             on_line(*line, rules.state(&ends, &mut self.plan))?;
             changed.push((rules, ends));
@@ -267,8 +271,14 @@ impl<'a> Planner<'a> {
         if is_blocked { Err(blocked_list(list).into()) } else { Ok(Meaning::List) }
     }
 
-    fn put_rule(&mut self, id: &RuleId, ends: &Ends, wanted: Wanted<'_>) -> Result<(), PlanError> {
-        let stored = self.objects.get(&id.key());
+    fn put_rule(
+        &mut self,
+        key: &ResourceKey,
+        id: &RuleId,
+        ends: &Ends,
+        wanted: Wanted<'_>,
+    ) -> Result<(), PlanError> {
+        let stored = self.objects.get(key);
         let mut periods = Periods::default();
         if let Some(stored) = stored {
             if RuleId::of_unedited(stored).is_some() {
@@ -433,7 +443,9 @@ impl<'a> Planner<'a> {
 
     /// Calculates the difference, refuses one that the user has not agreed to, and adds the warnings about what stays.
     fn finish(mut self) -> Result<ObjectPlan, PlanError> {
-        let after = self.objects.state(&self.plan);
+        let stored_rule = |name: &str| Some(&self.state.rules.get(name)?.id);
+        let known = |name: &str| self.written_rules.get(name).or_else(|| stored_rule(name)).cloned();
+        let after = self.objects.state(&self.plan, &known);
         let mut difference = difference(self.state, &after);
         let mut left_alone = Vec::from_iter(left_alone(&after).into_iter().map(Message::from));
         left_alone.extend(kept_lists::warnings(self.file, &after));

@@ -1,17 +1,18 @@
 //! Each everyday command and each kind of write, at a usual size and at ten times that. It flags time or memory above twelve times.
 //!
-//! Arguments select scenarios: objects endpoints rules others bans import repeated. Without arguments, all run.
+//! Arguments select scenarios: objects endpoints rules others bans import repeated sync. Without arguments, all run. `sync` compares a large
+//! `sync` with the release 0.6.0. After it, a number is the size of its file, and a path is another binary for the comparison.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use appliance_bench::targets::{middle, milliseconds, print_heading, print_row};
+use appliance_bench::targets::{middle, milliseconds, print_heading, print_ratio, print_row};
 use appliance_tests::cluster::{Cluster, Options};
 use appliance_tests::node::Node;
-use appliance_tests::process::{own_data, peak_rss, rss};
+use appliance_tests::process::{cpu, own_data, peak_rss, rss};
 use appliance_tests::{ctl, prerequisites};
 
 use super::scaling_inputs::{self, address};
@@ -70,6 +71,13 @@ const EVERYDAY: &[&str] = &[
 const REPEATED: [&str; 3] = ["status", "allow 8080/tcp --from 192.0.2.1 --wait", "undo --now --wait"];
 const REPETITIONS: usize = 15;
 const REPEATED_RATIO_MAX: f64 = 2.0;
+
+/// The optimised binary of 0.6.0, which `make bench` builds.
+const BASELINE: &str = "baselines/872bb7fb/appliance";
+
+const SYNCED_RULES: u32 = 10_000;
+const SYNC_ROUNDS: usize = 3;
+const SYNC_RATIO_MAX: f64 = 0.5;
 
 /// Each scenario begins with a new node, and has parts that are lists of commands.
 const SCENARIOS: &[(&str, &[&[&str]])] = &[
@@ -138,6 +146,9 @@ pub(crate) fn run(arguments: &[String]) {
     if runs("repeated") {
         repeated_commands();
     }
+    if runs("sync") {
+        large_sync(arguments);
+    }
 
     let mut flagged = 0;
     for (name, parts) in SCENARIOS {
@@ -172,6 +183,39 @@ fn repeated_commands() {
         print_row(&format!("{step}, ms"), usual, None);
         print_row("  with ten times the rules, times", large / usual, Some(REPEATED_RATIO_MAX));
     }
+}
+
+fn large_sync(arguments: &[String]) {
+    let rules = arguments.iter().find_map(|word| word.parse().ok()).unwrap_or(SYNCED_RULES);
+    let other = arguments.iter().find(|word| word.contains('/'));
+    let baseline = other.map_or_else(|| prerequisites::tool(BASELINE), PathBuf::from);
+
+    let mut times = [Vec::new(), Vec::new()];
+    for _ in 0..SYNC_ROUNDS {
+        times[0].push(sync_seconds(&prerequisites::appliance(), rules));
+        times[1].push(sync_seconds(&baseline, rules));
+    }
+
+    let [ours, released] = times.map(middle);
+    print_heading();
+    print_row(&format!("sync of {rules} rules, processor time of node and ctl, s"), ours, None);
+    print_ratio("0.6.0", released, ours);
+    print_row("  against 0.6.0, times", ours / released, Some(SYNC_RATIO_MAX));
+}
+
+/// The processor time until a new node enforces a file with this many rules.
+fn sync_seconds(binary: &Path, rules: u32) -> f64 {
+    let options = Options { enforce: true, binary: Some(binary.to_owned()), ..Options::default() };
+    let cluster = Cluster::form_with(1, options);
+    cluster.wait_feature_level(12);
+    let node = &cluster.nodes[0];
+    let file = scaling_inputs::rules_file(rules);
+
+    // The time of this process includes that of `ctl`, its ended child.
+    let used = || cpu(node.pid().expect("a running node")) + cpu(std::process::id());
+    let before = used();
+    let _ = node.ctl_of(binary, &["sync", "-", "--yes", "--wait", "--timeout", "5m"], &file).success();
+    (used() - before).as_secs_f64()
 }
 
 /// Returns whether a ratio is too high.

@@ -1,4 +1,4 @@
-//! The files for the steps of `scaling`.
+//! The files for the steps of `scaling` and `growth`.
 
 use std::fs;
 use std::net::Ipv4Addr;
@@ -66,7 +66,7 @@ fn policy_test(number: u32) -> String {
     test.replace("projectcalico.org/v3", "appliance/v1")
 }
 
-fn rules_file(lines: u32) -> String {
+pub(super) fn rules_file(lines: u32) -> String {
     let mut text = "protect --all --label role=web --ssh-port 22\n".to_owned();
     for number in 1..lines {
         let (port, client) = (10_000 + number, address(0x6440_0000, number));
@@ -88,7 +88,7 @@ fn rules_for_other_hosts(lines: u32) -> String {
 }
 
 /// Each port has five rules, which are far apart in the file. Every tenth port has a denial between two permissions.
-fn iptables(rules: u32) -> String {
+pub(super) fn iptables(rules: u32) -> String {
     let ports = rules / 5;
     let mut text =
         "*filter\n:INPUT DROP\n-A INPUT -p tcp --dport 443 -m set --match-set customers src -j ACCEPT\n"
@@ -107,7 +107,7 @@ fn iptables(rules: u32) -> String {
     text + "COMMIT\n"
 }
 
-fn ipset(entries: u32) -> String {
+pub(super) fn ipset(entries: u32) -> String {
     let lines: String =
         (0..entries).map(|number| format!("add customers {}\n", address(0x6440_0000, number))).collect();
     format!("create customers hash:ip\n{lines}")

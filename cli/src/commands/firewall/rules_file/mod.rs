@@ -36,7 +36,7 @@ pub(crate) async fn sync(args: &SyncFile, env: &mut Environment) -> Result<ExitS
     let is_trial = args.change.trial.confirm.is_some();
     let spec = SyncSpec { lines, check_ssh: !args.now && !is_trial, agreed: None };
     let mut command = PendingCommand::new(env, CommandSpec { sync: Some(spec), ..CommandSpec::default() })?;
-    let planned = command.preview().await.map_err(|error| with_file(&name, error))?.clone();
+    let planned = command.lean_preview(env, &args.change).await.map_err(|error| with_file(&name, error))?;
 
     let is_change = planned.changed == Some(true);
     // Show how the file differs from the cluster.
