@@ -13,7 +13,7 @@ use appliance_resources::name_list::NAMED_MAX;
 use appliance_resources::nat::Nat;
 use appliance_resources::network::{HostNetwork, Interface};
 use appliance_resources::packet::TCP;
-use appliance_resources::{AnyResource, HostEndpoint, Kind, ProtocolName, parse_net};
+use appliance_resources::{AnyResource, HostEndpoint, ProtocolName, parse_net};
 
 pub use crate::access::Way;
 use crate::access::{Gains, Ports};
@@ -153,10 +153,7 @@ fn with_expected_addresses(present: &HostNetwork, policies: [PolicyOfHost<'_>; 2
 }
 
 fn endpoints<'a>(policy: &'a PreparedPolicy, node: &'a str) -> impl Iterator<Item = &'a HostEndpoint> {
-    policy.of_kind(Kind::HostEndpoint).filter_map(move |object| match object {
-        AnyResource::HostEndpoint(endpoint) if endpoint.spec.node == node => Some(endpoint),
-        _ => None,
-    })
+    policy.objects().host_endpoints_of(node).map(|(_, endpoint)| endpoint)
 }
 
 /// The times at which two policies are compared.

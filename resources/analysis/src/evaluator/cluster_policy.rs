@@ -4,7 +4,7 @@
 //! them, and [`ClusterPolicy::with_changes`] keeps all that a change does not touch.
 
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
 use appliance_resources::expiry::{EARLIEST, Time};
@@ -22,6 +22,7 @@ use super::host::Settings;
 use super::members::Members;
 use super::objects::{AllLabels, Changes, Objects};
 use super::policies::Rules;
+use super::selector_index::{RequiredLabels, SelectorIndex};
 use super::selectors::policy_selector;
 
 /// The policies that are enforced.
@@ -41,8 +42,7 @@ pub(crate) struct ClusterPolicy {
     nat: OnceLock<NatPolicies>,
     /// All policies in the order of their evaluation.
     policies: Vec<Arc<TieredPolicy>>,
-    /// For each policy, the position of the first one with the same selector. So each selector is evaluated only once.
-    same_selector: Vec<usize>,
+    selectors: OnceLock<SelectorIndex>,
     /// The settings of the hosts that have no FelixConfiguration of their own.
     common_settings: OnceLock<Arc<Settings>>,
 }
@@ -70,6 +70,7 @@ pub(super) struct Placement {
     /// `None` if the selector has an error.
     selector: Option<Selector>,
     selector_text: Option<String>,
+    required_labels: OnceLock<RequiredLabels>,
 }
 
 /// Which of the unchanged policies stay prepared after a change.
@@ -114,8 +115,7 @@ impl ClusterPolicy {
 
         let new = new_keys.into_iter().filter_map(|key| Placement::new(key, &objects)).collect();
         let policies = merged(kept, new);
-        let same_selector = first_with_same_selector(&policies);
-        ClusterPolicy { objects, members, policies, same_selector, now: self.now, ..ClusterPolicy::default() }
+        ClusterPolicy { objects, members, policies, now: self.now, ..ClusterPolicy::default() }
     }
 
     /// Whether the same rules and blocks are in force at this time.
@@ -136,7 +136,6 @@ impl ClusterPolicy {
             objects: self.objects.clone(),
             members: Arc::clone(&self.members),
             policies: self.policies.iter().map(again).collect(),
-            same_selector: self.same_selector.clone(),
             now: Some(now),
             ..ClusterPolicy::default()
         })
@@ -168,18 +167,24 @@ impl ClusterPolicy {
 
     /// The policies that apply to an endpoint, in their order.
     pub(super) fn selecting(&self, labels: &AllLabels<'_>) -> impl Iterator<Item = &TieredPolicy> {
-        let mut selects: Vec<bool> = Vec::with_capacity(self.policies.len());
-        for (policy, first) in self.policies.iter().zip(&self.same_selector) {
-            // Reuse the result of an earlier policy with the same selector. The first such policy finds none, and evaluates it.
-            selects.push(selects.get(*first).copied().unwrap_or_else(|| policy.placement.selects(labels)));
-        }
-        self.policies.iter().zip(selects).filter(|(_, selects)| *selects).map(|(policy, _)| &**policy)
+        let positions = self.selector_index().policies(&self.matching_selectors(labels));
+
+        positions.into_iter().map(|position| &*self.policies[position])
     }
 
-    /// The first policy with each selector.
-    pub(super) fn with_distinct_selectors(&self) -> impl Iterator<Item = &Placement> {
-        let first = self.same_selector.iter().enumerate().filter(|(position, first)| position == *first);
-        first.map(|(position, _)| &*self.policies[position].placement)
+    /// Numbers for the distinct selectors that match an endpoint. Endpoints with the same numbers have the same policies.
+    pub(super) fn matching_selectors(&self, labels: &AllLabels<'_>) -> Vec<usize> {
+        self.selector_index().groups(labels, &|position| self.policies[position].placement.selects(labels))
+    }
+
+    fn selector_index(&self) -> &SelectorIndex {
+        let required = |position: usize| {
+            let Placement { required_labels, selector, .. } = &*self.policies[position].placement;
+            required_labels.get_or_init(|| RequiredLabels::of(selector.as_ref()))
+        };
+        let texts = self.policies.iter().map(|policy| &policy.placement.selector_text);
+
+        self.selectors.get_or_init(|| SelectorIndex::new(texts, required))
     }
 
     /// The NAT that a host has now.
@@ -212,7 +217,7 @@ impl ClusterPolicy {
     /// The settings of a host.
     pub(super) fn settings(&self, node: &str) -> Arc<Settings> {
         let labels = self.objects.node_labels(node);
-        let all = || self.objects.configurations();
+        let all = || self.objects.configurations_for(node);
         let merge = || Arc::new(Settings::new(&node_configuration::for_node(node, &labels, all()).spec));
 
         let has_own_settings =
@@ -254,14 +259,6 @@ fn merged(sorted: Vec<Arc<TieredPolicy>>, mut new: Vec<Placement>) -> Vec<Arc<Ti
     all
 }
 
-fn first_with_same_selector(policies: &[Arc<TieredPolicy>]) -> Vec<usize> {
-    let mut first = BTreeMap::new();
-    let positions = policies.iter().enumerate();
-    positions
-        .map(|(position, policy)| *first.entry(&policy.placement.selector_text).or_insert(position))
-        .collect()
-}
-
 /// Whether the prepared form of a policy can depend on this object.
 fn affects_other_policies(key: &ResourceKey) -> bool {
     let is_unrelated = matches!(
@@ -292,11 +289,12 @@ impl Placement {
             id: format!("{}/{}/{}", key.name, key.namespace.as_deref().unwrap_or_default(), key.kind),
             selector_text: selector.as_ref().map(Selector::canonical),
             selector,
+            required_labels: OnceLock::new(),
         })
     }
 
     /// Whether the policy applies to an endpoint. A selector with an error could stand for every endpoint of its namespace.
-    pub(super) fn selects(&self, labels: &AllLabels<'_>) -> bool {
+    fn selects(&self, labels: &AllLabels<'_>) -> bool {
         match &self.selector {
             Some(selector) => selector.matches_with(&|label| labels.get(label).copied()),
             None => {

@@ -23,7 +23,7 @@ pub(super) struct Interfaces {
 
 impl Interfaces {
     pub(super) fn new(host: &Host, settings: &Settings, objects: &Objects) -> Interfaces {
-        let endpoints: Vec<_> = host_endpoints(host, objects).collect();
+        let endpoints: Vec<_> = objects.host_endpoints_of(&host.name).collect();
         let find = |matches: &dyn Fn(&HostEndpoint) -> bool| {
             // The endpoints are sorted by name, and the first one wins.
             endpoints.iter().find(|(_, endpoint)| matches(endpoint)).map(|(key, _)| (*key).clone())
@@ -59,16 +59,6 @@ impl Interfaces {
     }
 }
 
-fn host_endpoints<'o>(
-    host: &'o Host,
-    objects: &'o Objects,
-) -> impl Iterator<Item = (&'o ResourceKey, &'o HostEndpoint)> {
-    objects.of_kind(Kind::HostEndpoint).filter_map(|(key, object)| match object {
-        AnyResource::HostEndpoint(endpoint) if endpoint.spec.node == host.name => Some((key, endpoint)),
-        _ => None,
-    })
-}
-
 /// Whether the endpoint belongs to the interface. Its addresses count only if it names no interface.
 fn is_at(endpoint: &HostEndpoint, interface: &str, addresses: &[IpAddr]) -> bool {
     let spec = &endpoint.spec;
@@ -81,12 +71,12 @@ fn is_at(endpoint: &HostEndpoint, interface: &str, addresses: &[IpAddr]) -> bool
 /// The interfaces of workloads. If two endpoints have the same interface, the one with the lowest id wins, as in Calico.
 fn workloads(host: &Host, settings: &Settings, objects: &Objects) -> BTreeMap<String, ResourceKey> {
     let mut found = BTreeMap::new();
-    for (key, object) in objects.of_kind(Kind::WorkloadEndpoint) {
+    for (key, object) in objects.endpoints_of(&host.name) {
         let AnyResource::WorkloadEndpoint(endpoint) = object else { continue };
         let spec = &endpoint.spec;
         let has_permitted_sources = settings.allows_spoofing || spec.allow_spoofed_source_prefixes.is_empty();
         let is_complete = || !spec.ip_networks.is_empty() && has_permitted_sources && objects.is_usable(key);
-        if spec.node == host.name && settings.is_workload(&spec.interface_name) && is_complete() {
+        if settings.is_workload(&spec.interface_name) && is_complete() {
             let candidate = (workload_id(endpoint), key.clone());
             let entry = found.entry(spec.interface_name.clone()).or_insert_with(|| candidate.clone());
             if candidate.0 < entry.0 {

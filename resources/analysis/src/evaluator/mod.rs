@@ -40,6 +40,7 @@ mod policies;
 mod protected_host;
 mod region;
 mod rule;
+mod selector_index;
 mod selectors;
 mod stages;
 mod tier_order;

@@ -7,9 +7,10 @@ use std::sync::{Arc, OnceLock};
 use appliance_planner::as_command;
 use appliance_resources::compact::CollectMap;
 use appliance_resources::expiry::Time;
+use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
 use appliance_resources::kinds::tier::{DEFAULT_TIER_ORDER, values_without_object};
 use appliance_resources::nat::admission::{self, Keys};
-use appliance_resources::protection::COMMENT;
+use appliance_resources::protection::{COMMENT, configuration_key};
 use appliance_resources::{
     AnyResource, FelixConfiguration, HostEndpoint, Kind, Labels, Profile, ResourceKey, Rule, TierAction,
     WorkloadEndpoint, labels,
@@ -20,7 +21,13 @@ use crate::words;
 
 /// The objects by key. Each revision has a copy, so the copies share the keys too.
 #[derive(Clone, Default)]
-pub(crate) struct Objects(BTreeMap<Arc<ResourceKey>, Arc<Object>>);
+pub(crate) struct Objects {
+    by_key: BTreeMap<Arc<ResourceKey>, Arc<Object>>,
+    /// The revisions that have the same endpoints share this index.
+    endpoints_by_node: Arc<OnceLock<EndpointsByNode>>,
+}
+
+type EndpointsByNode = BTreeMap<String, Vec<Arc<ResourceKey>>>;
 
 /// An object with its cached properties. The revisions that have the same object share this value.
 struct Object {
@@ -95,40 +102,75 @@ impl Objects {
     }
 
     pub(super) fn change(&mut self, changes: Changes) {
+        if changes.keys().any(|key| matches!(key.kind, Kind::HostEndpoint | Kind::WorkloadEndpoint)) {
+            self.endpoints_by_node = Arc::default();
+        }
+
         for (key, object) in changes {
             match object {
-                Some(resource) => self.0.insert(Arc::new(key), Arc::new(Object::new(resource))),
-                None => self.0.remove(&key),
+                Some(resource) => self.by_key.insert(Arc::new(key), Arc::new(Object::new(resource))),
+                None => self.by_key.remove(&key),
             };
         }
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = (&ResourceKey, &AnyResource)> + Clone {
-        self.0.iter().map(|(key, object)| (&**key, &object.resource))
+        self.by_key.iter().map(|(key, object)| (&**key, &object.resource))
     }
 
     pub(crate) fn of_kind(&self, kind: Kind) -> impl Iterator<Item = (&ResourceKey, &AnyResource)> {
-        let rest = self.0.range::<ResourceKey, _>(ResourceKey::global(kind, "")..);
+        let rest = self.by_key.range::<ResourceKey, _>(ResourceKey::global(kind, "")..);
         rest.take_while(move |(key, _)| key.kind == kind).map(|(key, object)| (&**key, &object.resource))
+    }
+
+    /// The HostEndpoints and the WorkloadEndpoints of a node, in the order of their keys.
+    pub(crate) fn endpoints_of(
+        &self,
+        node: &str,
+    ) -> impl Iterator<Item = (&ResourceKey, &AnyResource)> + use<'_> {
+        let by_node = self.endpoints_by_node.get_or_init(|| {
+            let mut by_node = EndpointsByNode::new();
+            for (key, object) in &self.by_key {
+                let node = match &object.resource {
+                    AnyResource::HostEndpoint(endpoint) => &endpoint.spec.node,
+                    AnyResource::WorkloadEndpoint(endpoint) => &endpoint.spec.node,
+                    _ => continue,
+                };
+                by_node.entry(node.clone()).or_default().push(Arc::clone(key));
+            }
+            by_node
+        });
+
+        by_node.get(node).into_iter().flatten().filter_map(|key| Some((&**key, self.get(key)?)))
+    }
+
+    pub(crate) fn host_endpoints_of(
+        &self,
+        node: &str,
+    ) -> impl Iterator<Item = (&ResourceKey, &HostEndpoint)> + use<'_> {
+        self.endpoints_of(node).filter_map(|(key, object)| match object {
+            AnyResource::HostEndpoint(endpoint) => Some((key, endpoint)),
+            _ => None,
+        })
     }
 
     /// The objects that have a rule with DNS names.
     pub(crate) fn with_names(&self) -> impl Iterator<Item = &AnyResource> {
-        self.0.values().filter(|object| object.has_names).map(|object| &object.resource)
+        self.by_key.values().filter(|object| object.has_names).map(|object| &object.resource)
     }
 
     /// The times at which rules and blocks expire.
     pub(crate) fn expiries(&self) -> impl Iterator<Item = Time> {
-        self.0.values().filter(|object| object.expires).flat_map(|object| object.resource.expiries())
+        self.by_key.values().filter(|object| object.expires).flat_map(|object| object.resource.expiries())
     }
 
     pub(crate) fn get(&self, key: &ResourceKey) -> Option<&AnyResource> {
-        self.0.get(key).map(|object| &object.resource)
+        self.by_key.get(key).map(|object| &object.resource)
     }
 
     /// The [`words::title`] of a policy. It takes long to find, and `status` needs it for each rule.
     pub(crate) fn title(&self, key: &ResourceKey) -> Option<&str> {
-        let object = self.0.get(key)?;
+        let object = self.by_key.get(key)?;
         let find = || match object.resource.meta().annotations.contains_key(COMMENT) {
             true => words::title(&object.resource),
             false => as_command::of_policy(&object.resource),
@@ -138,7 +180,7 @@ impl Objects {
 
     /// The addresses of an endpoint, or the networks of a network set.
     pub(crate) fn addresses(&self, key: &ResourceKey) -> Option<&Arc<AddressSet>> {
-        let object = self.0.get(key)?;
+        let object = self.by_key.get(key)?;
         let nets = match &object.resource {
             AnyResource::HostEndpoint(endpoint) => &endpoint.spec.expected_ips,
             AnyResource::WorkloadEndpoint(endpoint) => &endpoint.spec.ip_networks,
@@ -151,6 +193,20 @@ impl Objects {
 
     pub(super) fn configurations(&self) -> impl Iterator<Item = &FelixConfiguration> {
         self.of_kind(Kind::FelixConfiguration).filter_map(|(_, object)| match object {
+            AnyResource::FelixConfiguration(configuration) => Some(configuration),
+            _ => None,
+        })
+    }
+
+    /// The FelixConfigurations without those of other nodes, of which there is one for each protected host.
+    pub(super) fn configurations_for(&self, node: &str) -> impl Iterator<Item = &FelixConfiguration> {
+        // The names of the configurations of single nodes begin with `node.`, and the slash comes after the dot.
+        let key = |name| ResourceKey::global(Kind::FelixConfiguration, name);
+        let before = self.by_key.range::<ResourceKey, _>(key("")..key(NODE_PREFIX));
+        let after = self.by_key.range::<ResourceKey, _>(key("node/")..);
+
+        let shared = before.chain(after).map(|(_, object)| &object.resource);
+        self.get(&configuration_key(node)).into_iter().chain(shared).map_while(|object| match object {
             AnyResource::FelixConfiguration(configuration) => Some(configuration),
             _ => None,
         })
@@ -181,7 +237,7 @@ impl Objects {
     /// Checks these objects, if they exist. The error is the key of the first one that cannot be used.
     pub(super) fn check(&self, keys: impl IntoIterator<Item = ResourceKey>) -> Result<(), ResourceKey> {
         let mut keys = keys.into_iter();
-        let unusable = keys.find(|key| self.0.get(key).is_some_and(|object| !is_usable(object)));
+        let unusable = keys.find(|key| self.by_key.get(key).is_some_and(|object| !is_usable(object)));
         match unusable {
             Some(key) => Err(key),
             None => Ok(()),
@@ -190,7 +246,7 @@ impl Objects {
 
     /// Whether the object is valid, and has only fields that this version knows.
     pub(super) fn is_usable(&self, key: &ResourceKey) -> bool {
-        self.0.get(key).is_some_and(|object| is_usable(object))
+        self.by_key.get(key).is_some_and(|object| is_usable(object))
     }
 
     pub(crate) fn host_endpoint_labels<'a>(&'a self, endpoint: &'a HostEndpoint) -> AllLabels<'a> {

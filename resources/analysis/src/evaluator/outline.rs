@@ -3,14 +3,13 @@
 
 use std::sync::Arc;
 
-use appliance_resources::compact::CollectMap;
 use appliance_resources::kinds::felix_configuration::FelixConfigurationSpec;
 use appliance_resources::nat::Nat;
 use appliance_resources::protection::{Scope, configuration_key};
-use appliance_resources::{AnyResource, HostEndpoint, Kind, Labels, ResourceKey};
+use appliance_resources::{AnyResource, HostEndpoint, Labels, ResourceKey};
 
 use super::blocks::Blocks;
-use super::cluster_policy::{ClusterPolicy, Placement};
+use super::cluster_policy::ClusterPolicy;
 
 /// Everything that the evaluator of a host takes from the objects.
 #[derive(PartialEq)]
@@ -28,8 +27,8 @@ enum EndpointOutline<'a> {
     /// The endpoint depends on its addresses or is invalid, so no other one is like it.
     Unique(&'a ResourceKey),
     Ordinary {
-        /// The result of each distinct selector of the policies.
-        selected: Vec<bool>,
+        /// For each state, the distinct selectors of the policies that match it.
+        selected: Vec<Vec<usize>>,
         interface: &'a str,
         profiles: &'a [String],
         scope: Option<Scope>,
@@ -39,33 +38,23 @@ enum EndpointOutline<'a> {
 
 impl ClusterPolicy {
     /// The outline of each of these hosts. It also holds for the `others`, which must differ from this state only in their policies.
-    pub(crate) fn outlines(&self, hosts: &[&str], others: &[&ClusterPolicy]) -> Vec<PolicyOutline<'_>> {
+    pub(crate) fn outlines<'a>(
+        &'a self,
+        hosts: &[&str],
+        others: &[&ClusterPolicy],
+    ) -> Vec<PolicyOutline<'a>> {
         let objects = &self.objects;
-        let mut selectors = Vec::from_iter(self.with_distinct_selectors());
-        for other in others {
-            selectors.extend(other.with_distinct_selectors());
-        }
         let selects_nodes = objects.configurations().any(|found| found.spec.node_selector.is_some());
 
-        let mut endpoints = hosts.iter().map(|host| (*host, Vec::new())).collect_map();
-        for (key, object) in
-            objects.of_kind(Kind::HostEndpoint).chain(objects.of_kind(Kind::WorkloadEndpoint))
-        {
-            if let AnyResource::HostEndpoint(found) = object
-                && let Some(own) = endpoints.get_mut(found.spec.node.as_str())
-            {
-                own.push(self.endpoint_outline(key, found, &selectors));
-            } else if let AnyResource::WorkloadEndpoint(found) = object
-                && let Some(own) = endpoints.get_mut(found.spec.node.as_str())
-            {
-                own.push(EndpointOutline::Unique(key));
-            }
-        }
+        let endpoint_outline = |(key, object): (&'a ResourceKey, &'a AnyResource)| match object {
+            AnyResource::HostEndpoint(found) => self.endpoint_outline(key, found, others),
+            _ => EndpointOutline::Unique(key),
+        };
 
         let mut outlines = Vec::with_capacity(hosts.len());
         for host in hosts {
             outlines.push(PolicyOutline {
-                endpoints: endpoints.remove(*host).unwrap_or_default(),
+                endpoints: objects.endpoints_of(host).map(endpoint_outline).collect(),
                 settings: match objects.get(&configuration_key(host)) {
                     Some(AnyResource::FelixConfiguration(own)) => Some(&own.spec),
                     _ => None,
@@ -82,7 +71,7 @@ impl ClusterPolicy {
         &self,
         key: &'a ResourceKey,
         endpoint: &'a HostEndpoint,
-        selectors: &[&Placement],
+        others: &[&ClusterPolicy],
     ) -> EndpointOutline<'a> {
         if endpoint.spec.interface_name.is_empty() || !self.objects.is_usable(key) {
             return EndpointOutline::Unique(key);
@@ -90,7 +79,7 @@ impl ClusterPolicy {
 
         let labels = self.objects.host_endpoint_labels(endpoint);
         EndpointOutline::Ordinary {
-            selected: selectors.iter().map(|policy| policy.selects(&labels)).collect(),
+            selected: [self].iter().chain(others).map(|state| state.matching_selectors(&labels)).collect(),
             interface: &endpoint.spec.interface_name,
             profiles: &endpoint.spec.profiles,
             scope: Scope::of(endpoint),

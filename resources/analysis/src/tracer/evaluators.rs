@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use appliance_resources::HostEndpoint;
 use appliance_resources::network::HostNetwork;
-use appliance_resources::{AnyResource, HostEndpoint, Kind};
 
 use super::PreparedPolicy;
 use crate::evaluator::{Evaluator, Host, KernelForwarding, LinkLocalHosts};
@@ -81,17 +81,13 @@ impl PreparedPolicy {
     /// The HostEndpoint of each interface that gets the packets of the one that the endpoint names, as its bridge does.
     fn inherited_endpoints(&self, node: &str, network: &HostNetwork) -> BTreeMap<String, String> {
         let mut endpoints = BTreeMap::new();
-        for object in self.of_kind(Kind::HostEndpoint) {
-            if let AnyResource::HostEndpoint(HostEndpoint { metadata, spec }) = object
-                && spec.node == node
-            {
-                let names = match self.topology.real_interfaces(node, &spec.interface_name) {
-                    Some(reported) => reported.iter().map(String::as_str).collect(),
-                    None => network.above(&spec.interface_name),
-                };
-                for name in names {
-                    endpoints.entry(name.to_owned()).or_insert_with(|| metadata.name.clone());
-                }
+        for (_, HostEndpoint { metadata, spec }) in self.objects().host_endpoints_of(node) {
+            let names = match self.topology.real_interfaces(node, &spec.interface_name) {
+                Some(reported) => reported.iter().map(String::as_str).collect(),
+                None => network.above(&spec.interface_name),
+            };
+            for name in names {
+                endpoints.entry(name.to_owned()).or_insert_with(|| metadata.name.clone());
             }
         }
         endpoints

@@ -207,8 +207,7 @@ impl PreparedPolicy {
 
     /// The endpoint that `protect` would give to a host. `None` if the host has a HostEndpoint already.
     pub fn future_endpoint(&self, node: &str) -> Option<AnyResource> {
-        let is_of_node = |object: &AnyResource| matches!(object, AnyResource::HostEndpoint(endpoint) if endpoint.spec.node == node);
-        if self.of_kind(Kind::HostEndpoint).any(is_of_node) {
+        if self.objects().host_endpoints_of(node).next().is_some() {
             return None;
         }
 
@@ -292,11 +291,10 @@ impl PreparedPolicy {
 
     /// The name of the HostEndpoint that names this interface.
     pub fn endpoint_at(&self, node: &str, interface: &str) -> Option<String> {
-        self.objects().of_kind(Kind::HostEndpoint).find_map(|(key, object)| {
-            let AnyResource::HostEndpoint(endpoint) = object else { return None };
-            (endpoint.spec.node == node && endpoint.spec.interface_name == interface)
-                .then(|| key.name.clone())
-        })
+        let mut endpoints = self.objects().host_endpoints_of(node);
+        endpoints
+            .find(|(_, endpoint)| endpoint.spec.interface_name == interface)
+            .map(|(key, _)| key.name.clone())
     }
 
     /// The lists of networks that the NAT rules of all hosts tell from other addresses.
