@@ -5,8 +5,47 @@
 
 use appliance_analysis::access::{AccessRow, Ports, Translation};
 use appliance_analysis::exposure::RuleExposure;
+use appliance_analysis::port_index::PortIndex;
+use appliance_resources::address::Range;
 use appliance_resources::nat::admission;
 use appliance_resources::{Port, Rule, parse_net};
+
+/// The rules of each port forward of a host.
+pub(super) struct Forwards<'a> {
+    groups: Vec<Vec<&'a RuleExposure>>,
+    by_port: PortIndex,
+}
+
+const ALL_PORTS: Range = (0, u16::MAX as u128);
+
+impl<'a> Forwards<'a> {
+    pub(super) fn new(groups: Vec<Vec<&'a RuleExposure>>) -> Forwards<'a> {
+        let mut ports = Vec::new();
+        for (position, group) in groups.iter().enumerate() {
+            for listed in group {
+                let ranges = listed.rule.destination.ports.iter().filter_map(|port| match *port {
+                    Port::Range { min, max } => Some((min.into(), max.into())),
+                    Port::Named(_) => None,
+                });
+                let whole = is_whole_address(listed).then_some(ALL_PORTS);
+                ports.extend(ranges.chain(whole).map(|range| (range, position)));
+            }
+        }
+        Forwards { groups, by_port: PortIndex::new(ports) }
+    }
+
+    /// The forwards that translate some connections of a row.
+    pub(super) fn in_row(&self, row: &AccessRow) -> impl Iterator<Item = &Vec<&'a RuleExposure>> {
+        let positions = match row.target.ports {
+            _ if row.access.nat_targets().is_empty() => Vec::new(),
+            Ports::Range { first, last, .. } => self.by_port.find(&[(first.into(), last.into())]),
+            _ => self.by_port.find(&[ALL_PORTS]),
+        };
+
+        let candidates = positions.into_iter().map(|position| &self.groups[position]);
+        candidates.filter(move |group| group.iter().any(|listed| translates_in(listed, row)))
+    }
+}
 
 /// Whether a rule for connections to the host admits the clients of a port forward.
 pub(super) fn is_forward(listed: &RuleExposure) -> bool {
@@ -20,7 +59,7 @@ pub(super) fn is_whole_address(listed: &RuleExposure) -> bool {
 
 /// Whether the forward of this rule translates some connections of a row. An older node does not name the target, so then any target
 /// matches.
-pub(super) fn translates_in(listed: &RuleExposure, row: &AccessRow) -> bool {
+fn translates_in(listed: &RuleExposure, row: &AccessRow) -> bool {
     let is_target = |found: Translation| {
         let Some(target) = listed.forwards_to else { return true };
         // The translation in a row has no port if the forward keeps the port.

@@ -23,7 +23,7 @@ use appliance_resources::services::protocol_text;
 use appliance_resources::{Port, Rule};
 use serde::Serialize;
 
-use super::forward_rows::{is_at_address_of, is_forward, is_whole_address, translates_in};
+use super::forward_rows::{Forwards, is_at_address_of, is_forward, is_whole_address};
 use super::reason::{Reason, STAYS_OPEN, groups, incoming_rules, is_default};
 use super::service_lines;
 
@@ -66,8 +66,7 @@ struct Reader<'a> {
     is_unprotected: bool,
     /// The listed rules of the host, by their policy.
     rules: BTreeMap<&'a Reference, Vec<&'a RuleExposure>>,
-    /// The rules of each port forward.
-    forwards: Vec<Vec<&'a RuleExposure>>,
+    forwards: Forwards<'a>,
     /// The causes that decide in the row of all other ports. They recur in most rows, so they are not specific to one port.
     general: BTreeSet<&'a Cause>,
     /// Whether the row of all other ports admits some clients to the host itself.
@@ -113,7 +112,7 @@ pub(crate) fn of_port(host: &HostExposure, protocol: u8, port: u16, is_wide: boo
         let mut row = reader.row(source);
         if is_for_all_others(source) && source.target.at.is_all() {
             row.port = name.to_string();
-        } else if is_for_all_others(source) && reader.forwards_in(source).next().is_some() {
+        } else if is_for_all_others(source) && reader.forwards.in_row(source).next().is_some() {
             row.port = reader.text(&Target { ports: name.clone(), ..source.target.clone() });
         }
         rows.push(row);
@@ -185,7 +184,8 @@ impl<'a> Reader<'a> {
             rules.entry(&listed.policy).or_default().push(listed);
         }
 
-        let forwards = groups(incoming_rules(&host.exposure).filter(|listed| is_forward(listed)));
+        let forwards =
+            Forwards::new(groups(incoming_rules(&host.exposure).filter(|listed| is_forward(listed))));
         let rest = || incoming(table).filter(|row| is_for_all_others(row));
         let general = rest().flat_map(causes).collect();
         let has_open_rest = rest().any(|row| !row.access.admitted.is_nobody() && !is_published(row));
@@ -198,7 +198,7 @@ impl<'a> Reader<'a> {
     fn is_listed(&self, row: &AccessRow) -> bool {
         // For a forward of a whole address, the row of all other ports already says the same.
         let adds_nothing =
-            self.forwards_in(row).any(|group| is_whole_address(group[0])) && row.target.program.is_none();
+            self.forwards.in_row(row).any(|group| is_whole_address(group[0])) && row.target.program.is_none();
 
         let is_informative = !is_unused(row) && !adds_nothing;
         is_informative || self.has_open_rest || self.has_own_rule(row)
@@ -241,7 +241,7 @@ impl<'a> Reader<'a> {
         let mut text = self.text(&row.access.admitted);
 
         // An `allow` beside a port forward can admit further clients, which reach the host itself and not the target.
-        if self.forwards_in(row).next().is_some() {
+        if self.forwards.in_row(row).next().is_some() {
             text += &self.remark(row, "not forwarded", |decision| decision.translation.is_none());
         }
         text += &self.remark(row, "only to some targets", |decision| decision.denied_targets > 0);
@@ -268,13 +268,6 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The port forwards that translate some connections of a row.
-    fn forwards_in(&self, row: &AccessRow) -> impl Iterator<Item = &Vec<&'a RuleExposure>> {
-        let candidates = if is_published(row) { &self.forwards[..] } else { &[] };
-
-        candidates.iter().filter(move |group| group.iter().any(|listed| translates_in(listed, row)))
-    }
-
     /// Whether a cause belongs to this row, and not to all ports.
     fn is_own(&self, row: &AccessRow, cause: &Cause) -> bool {
         is_for_all_others(row) || !self.general.contains(cause)
@@ -286,8 +279,8 @@ impl<'a> Reader<'a> {
         let is_needed = causes(row).any(|cause| matches!(cause, Cause::Network | Cause::GuestService));
 
         // For a whole address, the row of all other ports says the same.
-        if self.forwards_in(row).next().is_some() {
-            return self.forwards_in(row).all(|group| is_whole_address(group[0]))
+        if self.forwards.in_row(row).next().is_some() {
+            return self.forwards.in_row(row).all(|group| is_whole_address(group[0]))
                 && (is_of_cluster(self.host, row) || is_ping || (is_needed && row.target.program.is_none()));
         }
 
@@ -351,7 +344,7 @@ impl<'a> Reader<'a> {
         }
 
         // A forward translates even if something else decides about the connection.
-        for group in self.forwards_in(row) {
+        for group in self.forwards.in_row(row) {
             let reason = Reason::of_rules(group).at(&row.target.ports);
             if reasons.iter().all(|named| (&named.text, named.end) != (&reason.text, reason.end)) {
                 reasons.push(reason);
@@ -417,7 +410,7 @@ impl<'a> Reader<'a> {
                 shown.extend(effective.map(|listed| (&listed.policy, listed.number)));
             }
         }
-        let translating = rows.iter().filter_map(|row| row.source).flat_map(|row| self.forwards_in(row));
+        let translating = rows.iter().filter_map(|row| row.source).flat_map(|row| self.forwards.in_row(row));
         shown.extend(translating.flatten().map(|listed| (&listed.policy, listed.number)));
 
         let names_all_rules = is_complete(self.table)

@@ -24,6 +24,7 @@
 //! * [`policy_tests`] runs the cases of PolicyTests.
 //! * [`replacement`] turns the step to the policy of another store into an ordinary change.
 //! * [`kubernetes`] finds the rules that keep a Kubernetes cluster working on protected hosts.
+//! * [`port_index`] finds the forwards or the conditions for a port among thousands.
 //! * [`words`] decides how a rule and the cause of a verdict are called for people.
 //!
 //! The dataplane must not use this crate: tests compare the two, so each finds the errors of the other. Like `appliance-resources`, it has no
@@ -39,6 +40,7 @@ pub mod exposure;
 pub mod kubernetes;
 pub mod openings;
 pub mod policy_tests;
+pub mod port_index;
 pub mod prepared_source;
 pub mod released;
 pub mod remedy;

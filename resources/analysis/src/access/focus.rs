@@ -25,8 +25,10 @@ pub(crate) struct Focus {
     rules: BTreeSet<*const Rule>,
     /// The ports of those rules, whatever their protocol.
     spans: Vec<Range>,
-    /// Our NAT that only one of the states has.
-    nat: Vec<Nat>,
+    /// Whether the states differ in our NAT.
+    has_changed_nat: bool,
+    /// The first port of each forward that only one of the states has.
+    changed_forwards: Ranges,
     /// Further port numbers that are meant.
     pub(super) ports: Ranges,
 }
@@ -79,14 +81,15 @@ impl Focus {
         (!rules.is_empty() || !nat.is_empty()).then(|| Focus {
             spans: rules.iter().map(|rule| rule.port_span()).collect(),
             rules: rules.into_iter().map(std::ptr::from_ref).collect(),
-            nat,
+            has_changed_nat: !nat.is_empty(),
+            changed_forwards: Ranges::of(nat.iter().filter_map(|nat| Some(*nat.forward()?.ports.start()))),
             ..Focus::default()
         })
     }
 
     /// Whether all packets of a way are in focus. That holds for forwarding after any change of our NAT, which can change what the host forwards.
     pub(super) fn has_all(&self, way: Way) -> bool {
-        self.is_everything || (way == Way::Forwarded && !self.nat.is_empty())
+        self.is_everything || (way == Way::Forwarded && self.has_changed_nat)
     }
 
     pub(super) fn has_rule(&self, rule: &Rule) -> bool {
@@ -96,11 +99,10 @@ impl Focus {
     /// Whether the packets of a DNAT rule are in focus. For a rule of another program, that is the case whenever our NAT has changed.
     pub(super) fn has_nat_rule(&self, rule: &NatRule) -> bool {
         if rule.table != OWN_NAT_TABLE {
-            return !self.nat.is_empty();
+            return self.has_changed_nat;
         }
 
-        let mut forwards = self.nat.iter().filter_map(Nat::forward);
-        forwards.any(|forward| nat_ports(rule).has(*forward.ports.start()))
+        nat_ports(rule).overlaps(&self.changed_forwards)
     }
 
     /// The ports of the rules that can decide about a packet in the focus. They are plain ports, without a protocol.

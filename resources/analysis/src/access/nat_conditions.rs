@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use appliance_resources::address::{Family, Ranges};
+use appliance_resources::address::{Family, Range, Ranges};
 use appliance_resources::host::nat::{NatCondition, NatTarget};
 use appliance_resources::packet::WITH_PORTS;
 use ipnet::IpNet;
@@ -16,6 +16,7 @@ use super::ports::{port_number, port_numbers};
 use super::row::Way;
 use super::state::State;
 use crate::evaluator::AddressUnion;
+use crate::port_index::PortIndex;
 
 impl Collector<'_> {
     /// The conditions for the addresses on which masquerading, the choice of a route, or the way through a bridge depends.
@@ -96,7 +97,7 @@ impl Collector<'_> {
             self.sets.add(&rule.targets().filter_map(|target| target.address).map(IpNet::from).collect());
         }
 
-        let [incoming, forwarded] = &later;
+        let [incoming, forwarded] = &later.map(LaterConditions::new);
         for (dialled, stays, new_port) in translations {
             conditions.extend(before_nat(if stays { incoming } else { forwarded }, new_port, &dialled));
         }
@@ -114,11 +115,31 @@ impl Collector<'_> {
     }
 }
 
+/// The conditions that translated packets meet.
+struct LaterConditions {
+    all: Vec<Condition>,
+    by_port: PortIndex,
+}
+
+impl LaterConditions {
+    fn new(all: Vec<Condition>) -> LaterConditions {
+        let mut ports = Vec::new();
+        for (position, condition) in all.iter().enumerate() {
+            ports.extend(condition.ports.iter().map(|range| (range, position)));
+        }
+        LaterConditions { all, by_port: PortIndex::new(ports) }
+    }
+
+    fn with_ports(&self, ports: &[Range]) -> impl Iterator<Item = &Condition> + use<'_> {
+        self.by_port.find(ports).into_iter().map(|position| &self.all[position])
+    }
+}
+
 /// Turns the conditions for translated packets into conditions for the packets that the clients send.
-fn before_nat(later: &[Condition], new_port: Option<u16>, dialled: &Ranges) -> Vec<Condition> {
+fn before_nat(later: &LaterConditions, new_port: Option<u16>, dialled: &Ranges) -> Vec<Condition> {
     let with_ports = |condition: &Condition, ports| Condition { ports, ..condition.clone() };
     let Some(new_port) = new_port else {
-        let met = later.iter().filter(|condition| condition.ports.overlaps(dialled));
+        let met = later.with_ports(dialled.as_slice());
         return met.map(|condition| with_ports(condition, condition.ports.and(dialled))).collect();
     };
 
@@ -129,7 +150,7 @@ fn before_nat(later: &[Condition], new_port: Option<u16>, dialled: &Ranges) -> V
             continue;
         }
         let number = port_number(protocol, new_port);
-        let met = later.iter().filter(|condition| condition.ports.has(number));
+        let met = later.with_ports(&[(number, number)]);
         conditions.extend(met.map(|condition| with_ports(condition, ports.clone())));
 
         // The rule does not change this port, so its translation differs from that of the other ports.

@@ -10,12 +10,13 @@ use appliance_resources::address::Family;
 use appliance_resources::host::nat::{NatRule, NatTarget};
 use appliance_resources::is_link_local_v6;
 use appliance_resources::kinds::policy_spec::DEFAULT_TIER;
+use appliance_resources::nat::Nat;
 use appliance_resources::network::{self, HostNetwork, OWN_NAT_TABLE};
 use appliance_resources::packet::stage::InterfaceSide;
 use appliance_resources::packet::{Packet, Path, TransportMessage, UNPOLICED};
 use appliance_resources::protection::COMMENT;
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::{Action, Kind, ResourceKey, nat};
+use appliance_resources::{Action, Kind, ResourceKey};
 
 use super::decision::{AccessDecision, AccessOutcome, Cause, DecidingRule, Translation};
 use super::nat_index::NatIndex;
@@ -273,14 +274,7 @@ impl<'a> State<'a> {
         };
 
         let port = packet.destination.port();
-        let arriving = packet.path.interface(InterfaceSide::Arriving);
-        let forward = nat::forward_for(
-            &self.network.own_nat,
-            arriving,
-            packet.source.ip(),
-            packet.protocol,
-            packet.destination,
-        );
+        let forward = self.evaluator.forward_for(packet).and_then(Nat::forward);
 
         let translation = Translation {
             address: (!self.network.is_own(to.ip())).then_some(to.ip()),

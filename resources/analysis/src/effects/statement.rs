@@ -189,7 +189,9 @@ impl Statement {
     }
 
     pub(super) fn changes_nat(&self) -> bool {
-        self.changed.iter().any(|key| key.kind == Kind::NatPolicy)
+        let mut from_nat = self.changed.range(ResourceKey::global(Kind::NatPolicy, "")..);
+
+        from_nat.next().is_some_and(|key| key.kind == Kind::NatPolicy)
     }
 
     pub(super) fn knows_sockets_of(&self, host: &str) -> bool {

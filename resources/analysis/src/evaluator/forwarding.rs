@@ -6,7 +6,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use appliance_resources::address::Family;
-use appliance_resources::nat::{self, NewSource};
+use appliance_resources::nat::{self, Nat, NewSource};
 use appliance_resources::packet::stage::{InterfaceSide, Stage};
 use appliance_resources::packet::{ConnectionState, Packet, Path, TCP, UNPOLICED};
 use appliance_resources::rule::verdict::Verdict;
@@ -41,14 +41,12 @@ impl Evaluator {
 
     /// What our NAT does with the connection that begins with this packet. The packet must have its translation.
     pub fn own_translation(&self, first: &Packet) -> Option<OwnTranslation> {
-        let arriving = first.path.interface(InterfaceSide::Arriving);
         let port = first.destination.port();
 
         // A port forward has priority over masquerading.
         if first.translated_to.is_some()
             && self.host.has_address(first.destination.ip())
-            && let Some(forward) =
-                nat::forward_for(&self.nat, arriving, first.source.ip(), first.protocol, first.destination)
+            && let Some(forward) = self.forward_for(first).and_then(Nat::forward)
         {
             return Some(OwnTranslation::Forward {
                 address: forward.address,
@@ -57,10 +55,23 @@ impl Evaluator {
         }
 
         let Path::Through { from, to } = &first.path else { return None };
-        let new_source =
-            nat::new_source(&self.nat, from, to, first.source.ip(), first.final_destination().ip())?;
+        let new_source = nat::new_source(
+            &self.nat.masquerading,
+            from,
+            to,
+            first.source.ip(),
+            first.final_destination().ip(),
+        )?;
 
         (new_source != NewSource::Unchanged).then_some(OwnTranslation::Masquerade)
+    }
+
+    /// The port forward for a packet to an address of the host.
+    pub(crate) fn forward_for(&self, first: &Packet) -> Option<&Nat> {
+        let arriving = first.path.interface(InterfaceSide::Arriving);
+        let mut forwards = self.nat.forwards_of(first.destination.port());
+
+        forwards.find(|nat| nat.forwards(arriving, first.source.ip(), first.protocol, first.destination))
     }
 
     /// Whether the translation that a connection has in an earlier state ends or changes.
@@ -77,7 +88,7 @@ impl Evaluator {
         let advertised = &self.host.always_open.advertised;
 
         packet.protocol == TCP
-            && self.nat.iter().any(|nat| {
+            && self.nat.forwards_of(destination.port()).any(|nat| {
                 nat.forward().is_some_and(|forward| forward.takes_reserved_ports(advertised))
                     && nat.forwards(arriving, packet.source.ip(), TCP, destination)
             })
@@ -113,8 +124,7 @@ impl Evaluator {
             return None;
         }
 
-        let is_switched_on_for_nat =
-            family == Family::V4 && self.nat.iter().any(|nat| nat.needs_forwarding(family));
+        let is_switched_on_for_nat = family == Family::V4 && self.nat.needs_ipv4_forwarding;
         if !is_switched_on_for_nat {
             Some(Reason::NotForwarded)
         } else if self.is_for_nat(packet) {
@@ -127,8 +137,7 @@ impl Evaluator {
     /// Whether our NAT needs a forwarded packet. The kernel does not know which table has translated a packet, so each translation to the
     /// target of a forward counts.
     fn is_for_nat(&self, packet: &Packet) -> bool {
-        let mut targets = self.nat.iter().filter_map(|nat| nat.forward()?.address);
-        let is_to_target = packet.translated_to.is_some_and(|to| targets.any(|target| target == to.ip()));
+        let is_to_target = packet.translated_to.is_some_and(|to| self.nat.targets.contains(&to.ip()));
 
         match packet.connection {
             ConnectionState::Established => true,
@@ -140,6 +149,6 @@ impl Evaluator {
     fn masquerades(&self, packet: &Packet) -> bool {
         let Path::Through { from, to } = &packet.path else { return false };
 
-        self.nat.iter().any(|nat| nat.masquerades(from, to, packet.source.ip()))
+        self.nat.masquerading.iter().any(|nat| nat.masquerades(from, to, packet.source.ip()))
     }
 }

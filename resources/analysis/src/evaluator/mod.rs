@@ -36,6 +36,7 @@ mod named_connections;
 mod objects;
 mod open_ports;
 mod outline;
+mod own_nat;
 mod policies;
 mod protected_host;
 mod region;
@@ -54,7 +55,6 @@ use std::sync::Arc;
 use appliance_resources::address::{Family, Range, Ranges};
 use appliance_resources::compact::CollectMap;
 use appliance_resources::expiry::Time;
-use appliance_resources::nat::Nat;
 use appliance_resources::packet::{ConnectionState, ICMP, ICMP_V6, Packet, SCTP, TCP};
 use appliance_resources::rule::verdict::Verdict;
 
@@ -62,6 +62,7 @@ use self::blocks::Blocks;
 use self::endpoint::Endpoint;
 use self::host::Settings;
 use self::interfaces::Interfaces;
+use self::own_nat::OwnNat;
 pub(crate) use self::{
     address_classes::AddressClasses,
     address_set::AddressUnion,
@@ -110,7 +111,7 @@ pub struct Evaluator {
     cluster_access: Option<Vec<IpNet>>,
     blocks: Arc<Blocks>,
     /// The port forwards and the masquerading of the host.
-    nat: Vec<Nat>,
+    nat: OwnNat,
     link_local_hosts: Arc<LinkLocalHosts>,
     /// Whether each source has used up each limit.
     exceeds_limits: bool,
@@ -194,7 +195,7 @@ impl Evaluator {
 
         Evaluator {
             blocks: cluster.blocks(&host.name),
-            nat: cluster.nat_of(&host.name),
+            nat: OwnNat::new(cluster.nat_of(&host.name)),
             host,
             settings,
             interfaces,

@@ -8,7 +8,7 @@ use appliance_resources::host::drop_problem::{Direction, NamedConnections};
 use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
 use appliance_resources::nat::{Nat, admission};
 use appliance_resources::network::is_public;
-use appliance_resources::packet::stage::{InterfaceSide, Stage};
+use appliance_resources::packet::stage::Stage;
 use appliance_resources::packet::{Packet, Path, TCP};
 use appliance_resources::protection::{SSH_PORT, has_containers};
 use appliance_resources::rule::verdict::Verdict;
@@ -131,17 +131,14 @@ impl Evaluator {
     }
 
     fn translating_nat(&self, first: &Packet) -> Option<&Nat> {
-        let arriving = first.path.interface(InterfaceSide::Arriving);
         let client = first.source.ip();
 
         match (self.own_translation(first), &first.path) {
             (Some(OwnTranslation::Masquerade), Path::Through { from, to }) => {
-                self.nat.iter().find(|nat| nat.masquerades(from, to, client))
+                self.nat.masquerading.iter().find(|nat| nat.masquerades(from, to, client))
             }
             _ if !self.host.has_address(first.destination.ip()) => None,
-            _ => {
-                self.nat.iter().find(|nat| nat.forwards(arriving, client, first.protocol, first.destination))
-            }
+            _ => self.forward_for(first),
         }
     }
 }

@@ -59,7 +59,7 @@ impl Evaluator {
 
     /// The same host without our NAT.
     pub(crate) fn without_nat(self) -> Evaluator {
-        Evaluator { nat: Vec::new(), ..self }
+        Evaluator { nat: Default::default(), ..self }
     }
 
     /// The same host while its kernel enforces nothing. It keeps its guest bridges.
