@@ -28,7 +28,7 @@ pub(crate) fn run(arguments: &[String]) {
 
     let divisor = if arguments.iter().any(|word| word == "small") { SMALL_DIVISOR } else { 1 };
     let mut highest: f64 = 0.0;
-    let mut failures = Vec::new();
+    let mut failures = 0;
     for scenario in selected(SCENARIOS, arguments, |scenario| scenario.name) {
         for form in selected(&Form::ALL, arguments, |form| form.name()) {
             let size = scenario.usual / divisor;
@@ -45,7 +45,7 @@ pub(crate) fn run(arguments: &[String]) {
 
     println!();
     print_row("the highest growth of a command, times", highest, Some(GROWTH_MAX));
-    assert!(failures.is_empty(), "these commands have failed:\n{}", failures.join("\n"));
+    assert!(failures == 0, "{failures} commands have failed");
 }
 
 /// The items that an argument names, or all items if none is named.
@@ -56,7 +56,7 @@ fn selected<'a, T>(items: &'a [T], arguments: &[String], name: fn(&T) -> &str) -
 }
 
 /// Runs the lines of a scenario on a new node.
-fn measure(scenario: &Scenario, size: u32, form: Form, failures: &mut Vec<String>) -> Vec<Cost> {
+fn measure(scenario: &Scenario, size: u32, form: Form, failures: &mut usize) -> Vec<Cost> {
     let meter = Meter::start(form);
     commands::prepare(&meter);
     (scenario.prepare)(&meter, size);
@@ -66,8 +66,11 @@ fn measure(scenario: &Scenario, size: u32, form: Form, failures: &mut Vec<String
         let (cost, output) = meter.measure(line);
         if output.code != 0 {
             let place = format!("{size} {}, {}", scenario.name, form.name());
-            failures
-                .push(format!("{place}: `{line}` exits with {}: {}{}", output.code, output.err, output.out));
+            println!(
+                "FAILED with {place}: `{line}` exits with {}: {}{}",
+                output.code, output.err, output.out
+            );
+            *failures += 1;
         }
         costs.push(cost);
     }

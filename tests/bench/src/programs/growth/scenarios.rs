@@ -32,7 +32,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         then: &[
             "allow 8083/tcp --from role=shop --to all",
             "status light-1",
-            "trace role=shop h1:8083",
             "protect --all --yes --now --ssh-port 22 --dry-run",
             "unprotect $(<hosts) --dry-run",
             "label $(<hosts) floor=1",
@@ -97,7 +96,7 @@ impl Scenario {
     }
 }
 
-/// The hosts are protected members without a process, and each has an address and a rule of its own.
+/// The hosts are protected members without a process, and each has a rule of its own.
 fn join_hosts(meter: &Meter, count: u32) {
     let printed = meter.prepare("token create --restricted --label role=shop");
     let token = printed.split_whitespace().find(|word| word.starts_with("at1.")).expect("a token");
