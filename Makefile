@@ -128,6 +128,7 @@ demo-picture: build
 
 bench: setup-bench
 	$(if $(filter access,$(or $(ONLY),access)),@tests/setup baseline 1cf198f1)
+	$(if $(filter device leader long-lists nat scaling,$(or $(ONLY),nat)),@tests/setup baseline 872bb7fb)
 	$(if $(filter kubernetes,$(or $(ONLY),kubernetes)),@tests/setup kubernetes)
 	$(BUILD_BENCH)
 	$(ROOT) target/release/bench $(ONLY)
@@ -140,6 +141,7 @@ bench-fleet: NODES ?= 250
 bench-fleet: REPLICAS ?= 5000
 bench-fleet: setup-bench
 	@tests/setup baseline 1cf198f1
+	@tests/setup baseline 872bb7fb
 	$(if $(BASELINE),@tests/setup baseline $(BASELINE))
 	$(BUILD_BENCH)
 	$(ROOT) target/release/bench cost $(COST)

@@ -2,6 +2,9 @@
 
 use std::time::Instant;
 
+/// The optimised binary of 0.6.0 among the tools of the tests. `make bench` builds it for the targets that compare with that release.
+pub const RELEASE_0_6: &str = "baselines/872bb7fb/appliance";
+
 /// The number of values for each median.
 const ROUNDS: usize = 21;
 

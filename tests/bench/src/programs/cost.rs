@@ -1,6 +1,6 @@
 //! What a fleet costs its devices and its voters, beside release 0.5.0 in the same run.
 //!
-//! `bench cost PART…` runs only some of the parts `rejected`, `writes`, `idle`, `failover`, `protect` and `restart`. The first three count
+//! `bench cost PART…` runs only some of the parts `rejected`, `writes`, `idle`, `failover` and `restart`. The first three count
 //! bytes, so they run at the same time. Together they take 40 minutes.
 
 use std::path::Path;
@@ -46,7 +46,7 @@ struct Row {
 type Part = fn(&[&Path; 2]) -> Vec<Row>;
 
 const COUNTING: [(&str, Part); 3] = [("rejected", rejected), ("writes", writes), ("idle", idle)];
-const TIMED: [(&str, Part); 3] = [("failover", failover), ("restart", restart), ("protect", protect)];
+const TIMED: [(&str, Part); 2] = [("failover", failover), ("restart", restart)];
 
 pub(crate) fn run(arguments: &[String]) {
     let (ours, released) = (prerequisites::appliance(), prerequisites::tool(BASELINE));
@@ -260,38 +260,4 @@ fn restart(binaries: &[&Path; 2]) -> Vec<Row> {
         released,
         target: Some(released / 4.0),
     }]
-}
-
-fn protect(binaries: &[&Path; 2]) -> Vec<Row> {
-    let [ours, released] = binaries.map(|binary| [25, 250].map(|hosts| protect_all(binary, hosts)));
-    let [(few, _), (many, elections)] = ours;
-    let [(released_few, _), (released_many, released_elections)] = released;
-
-    vec![
-        Row { name: "protect --all --wait on 25 hosts, s", ours: few, released: released_few, target: None },
-        Row {
-            name: "the same on 250 hosts, s",
-            ours: many,
-            released: released_many,
-            target: Some(12.0 * few),
-        },
-        Row { name: "elections meanwhile", ours: elections, released: released_elections, target: Some(0.0) },
-    ]
-}
-
-/// Returns the seconds, and the number of elections.
-fn protect_all(binary: &Path, hosts: u16) -> (f64, f64) {
-    let mut fleet = Fleet::prepare(hosts, &[]);
-    fleet.nodes.iter_mut().for_each(|node| node.set_binary(binary));
-    fleet.start(false, JOINS_MAX).expect("all hosts have joined");
-    sleep(Duration::from_secs(30));
-
-    let node = &fleet.nodes[0];
-    let term = || node.api().metric("appliance_raft_term").expect("a response").expect("the term");
-    let before = term();
-    let time = milliseconds(|| drop(ctl(node, "protect --all --yes --ssh-port 22 --wait --timeout 5m")));
-
-    // The hosts save their rulesets a moment later, which can starve the voters too.
-    sleep(Duration::from_secs(10));
-    (time / 1e3, term() - before)
 }

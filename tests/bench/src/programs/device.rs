@@ -12,7 +12,7 @@ use std::time::Duration;
 use appliance_bench::connections::Server;
 use appliance_bench::fleet::Fleet;
 use appliance_bench::light_replicas;
-use appliance_bench::targets::{print_heading, print_ratio, print_row};
+use appliance_bench::targets::{RELEASE_0_6, print_heading, print_ratio, print_row};
 use appliance_tests::api::Api;
 use appliance_tests::eventually::within;
 use appliance_tests::node::Node;
@@ -22,8 +22,6 @@ use appliance_tests::testbed::object;
 
 use super::bans::ctl;
 use super::cost;
-
-const BASELINE: &str = "baselines/872bb7fb/appliance";
 
 const POLICIES: u32 = 10_000;
 const NETWORKS: u32 = 200_000;
@@ -53,7 +51,7 @@ const PARTS: [(&str, Part); 4] =
 pub(crate) fn run(arguments: &[String]) {
     let is_given = |word: &str| arguments.iter().any(|argument| argument == word);
     let baseline = arguments.iter().find(|argument| argument.contains('/'));
-    let baseline = baseline.map_or_else(|| prerequisites::tool(BASELINE), PathBuf::from);
+    let baseline = baseline.map_or_else(|| prerequisites::tool(RELEASE_0_6), PathBuf::from);
     let divisor = if is_given("small") { 10 } else { 1 };
     let runs_all = !PARTS.iter().any(|(name, _)| is_given(name));
 

@@ -19,7 +19,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use appliance_bench::fleet::{Fleet, JOINS_MAX, Roles, Usage};
-use appliance_bench::targets::{self, median, print_heading, print_ratio, print_row};
+use appliance_bench::targets::{self, RELEASE_0_6, median, print_heading, print_ratio, print_row};
 use appliance_tests::api::Api;
 use appliance_tests::node::Node;
 use appliance_tests::prerequisites;
@@ -28,9 +28,6 @@ use serde_json::{Value, json};
 
 /// The default number of hosts.
 const NODES: u16 = 250;
-
-/// The optimised binary of 0.6.0.
-const BASELINE: &str = "baselines/872bb7fb/appliance";
 
 /// Upper limit for the time of `protect --all` with ten times the hosts.
 const PROTECT_GROWTH_MAX: f64 = 12.0;
@@ -235,7 +232,7 @@ fn drops(fleet: &Fleet) {
 /// Compares `protect --all` on two sizes of fleets, for this version and for the baseline.
 fn protect_growth(options: &Options) -> Result<(), String> {
     let ours = prerequisites::appliance();
-    let released = options.baseline.clone().unwrap_or_else(|| prerequisites::tool(BASELINE));
+    let released = options.baseline.clone().unwrap_or_else(|| prerequisites::tool(RELEASE_0_6));
     let row = |name: &str, ours: f64, released: f64, target| {
         print_row(name, ours, target);
         print_ratio("0.6.0", released, ours);

@@ -5,14 +5,11 @@
 
 use std::path::{Path, PathBuf};
 
-use appliance_bench::targets::{middle, milliseconds, print_heading, print_ratio, print_row};
+use appliance_bench::targets::{RELEASE_0_6, middle, milliseconds, print_heading, print_ratio, print_row};
 use appliance_tests::netns::{Host, Lan};
 use appliance_tests::node::Node;
 use appliance_tests::prerequisites;
 use serde_json::{Value, json};
-
-/// The optimised binary of 0.6.0, which `make bench` builds.
-const BASELINE: &str = "baselines/872bb7fb/appliance";
 
 const HOSTS: usize = 1_000;
 const ROUNDS: usize = 21;
@@ -35,7 +32,7 @@ pub(crate) fn run(arguments: &[String]) {
     }
 
     let ours = prerequisites::appliance();
-    let released = baseline.unwrap_or_else(|| prerequisites::tool(BASELINE));
+    let released = baseline.unwrap_or_else(|| prerequisites::tool(RELEASE_0_6));
     let lan = Lan::new();
     let leaders = [
         Leader::start(&lan.host(2), &ours, hosts / 10),

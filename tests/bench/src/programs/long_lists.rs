@@ -9,14 +9,11 @@ use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::Duration;
 
-use appliance_bench::targets::{middle, milliseconds, print_heading, print_ratio, print_row};
+use appliance_bench::targets::{RELEASE_0_6, middle, milliseconds, print_heading, print_ratio, print_row};
 use appliance_tests::netns::{Host, Lan, Namespace};
 use appliance_tests::node::Node;
 use appliance_tests::process::{cpu, written};
 use appliance_tests::{prerequisites, units};
-
-/// The optimised binary of 0.6.0, which `make bench` builds.
-pub(super) const BASELINE: &str = "baselines/872bb7fb/appliance";
 
 const SIZES: [u32; 3] = [0, 50_000, 500_000];
 
@@ -39,7 +36,7 @@ exec time -f %M -a -o "$folder/kilobytes" nft "$@"
 "#;
 
 pub(crate) fn run(arguments: &[String]) {
-    let baseline = arguments.first().map_or_else(|| prerequisites::tool(BASELINE), PathBuf::from);
+    let baseline = arguments.first().map_or_else(|| prerequisites::tool(RELEASE_0_6), PathBuf::from);
     let lan = Lan::new();
     let mut hosts = (2..).map(|number| lan.host(number));
     let mut sides = [prerequisites::appliance(), baseline]

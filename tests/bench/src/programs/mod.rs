@@ -7,11 +7,14 @@ mod blocks;
 mod cluster;
 mod commands;
 mod cost;
+mod device;
 mod edge;
 mod fleet;
+mod growth;
 mod idle;
 mod kubernetes;
 mod large_sets;
+mod leader;
 mod long_lists;
 mod many_rules;
 mod names;
@@ -36,6 +39,7 @@ pub(crate) const USUAL: &[Program] = &[
     ("many-rules", many_rules::run),
     ("nat", nat::run),
     ("scaling", scaling::run),
+    ("growth", growth::run),
     ("start", start::run),
     ("idle", idle::run),
     ("edge", edge::run),
@@ -45,6 +49,8 @@ pub(crate) const USUAL: &[Program] = &[
     ("large-sets", large_sets::run),
     ("commands", commands::run),
     ("access", access::run),
+    ("leader", leader::run),
+    ("device", device::run),
     ("bans", bans::run),
     ("blocks", blocks::run),
     ("long-lists", long_lists::run),

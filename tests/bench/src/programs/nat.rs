@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use appliance_bench::datagrams::{self, CLIENT, SERVER};
-use appliance_bench::targets::{middle, milliseconds, print_heading, print_ratio, print_row};
+use appliance_bench::targets::{RELEASE_0_6, middle, milliseconds, print_heading, print_ratio, print_row};
 use appliance_tests::netns::{Host, Lan, Namespace};
 use appliance_tests::node::Node;
 use appliance_tests::other_firewalls::OtherFirewalls;
 use appliance_tests::prerequisites;
 
-use crate::programs::long_lists::{self, BASELINE};
+use crate::programs::long_lists;
 
 const TARGET: &str = "198.51.100.2";
 const TARGET_PORT: u16 = 53;
@@ -37,7 +37,7 @@ struct Gateway {
 }
 
 pub(crate) fn run(arguments: &[String]) {
-    let baseline = arguments.first().map_or_else(|| prerequisites::tool(BASELINE), PathBuf::from);
+    let baseline = arguments.first().map_or_else(|| prerequisites::tool(RELEASE_0_6), PathBuf::from);
     let lan = Lan::new();
     let gateways = [2, 3, 4, 5, 6, 7].map(|number| Gateway::new(lan.host(number)));
     let [one, many, unprotected, minimal, firewalld_one, firewalld_many] = &gateways;

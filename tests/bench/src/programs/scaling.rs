@@ -9,7 +9,7 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use appliance_bench::targets::{middle, milliseconds, print_heading, print_ratio, print_row};
+use appliance_bench::targets::{RELEASE_0_6, middle, milliseconds, print_heading, print_ratio, print_row};
 use appliance_tests::cluster::{Cluster, Options};
 use appliance_tests::node::Node;
 use appliance_tests::process::{cpu, own_data, peak_rss, rss};
@@ -71,9 +71,6 @@ const EVERYDAY: &[&str] = &[
 const REPEATED: [&str; 3] = ["status", "allow 8080/tcp --from 192.0.2.1 --wait", "undo --now --wait"];
 const REPETITIONS: usize = 15;
 const REPEATED_RATIO_MAX: f64 = 2.0;
-
-/// The optimised binary of 0.6.0, which `make bench` builds.
-const BASELINE: &str = "baselines/872bb7fb/appliance";
 
 const SYNCED_RULES: u32 = 10_000;
 const SYNC_ROUNDS: usize = 3;
@@ -188,7 +185,7 @@ fn repeated_commands() {
 fn large_sync(arguments: &[String]) {
     let rules = arguments.iter().find_map(|word| word.parse().ok()).unwrap_or(SYNCED_RULES);
     let other = arguments.iter().find(|word| word.contains('/'));
-    let baseline = other.map_or_else(|| prerequisites::tool(BASELINE), PathBuf::from);
+    let baseline = other.map_or_else(|| prerequisites::tool(RELEASE_0_6), PathBuf::from);
 
     let mut times = [Vec::new(), Vec::new()];
     for _ in 0..SYNC_ROUNDS {
