@@ -17,8 +17,7 @@ feature level 7, a write can have 1.5 MiB: after compression in a transaction, a
 16 MiB, and 5 MiB after compression.
 
 One rule with all of its limits at once needs less than 400 MB for the node and nft. Each port of a command is a rule of its own, so a command
-with thousands of ports, or with many ports for thousands of clients, can need more. Ranges and lists avoid that. At boot, nft loads the
-saved lists itself, with more than 1 KB for each network.
+with thousands of ports, or with many ports for thousands of clients, can need more. Ranges and lists avoid that.
 ";
 
 /// The reference page.
