@@ -78,7 +78,7 @@ pub(crate) async fn run(
     }
 
     // A local command changes nothing in the store, so the kernel need not wait for this.
-    if command.request.needs_search_for_side_effects() {
+    if command.request.can_have_side_effects() {
         let baseline = Box::pin(Baseline::read(&api.registry, earlier_rules, command.facts.now)).await;
         status.warn(Box::pin(baseline.warnings(Change::of_plan(&plan))).await);
     }

@@ -96,7 +96,7 @@ async fn write(
     shows_objects: bool,
 ) -> Result<CommandStatus, ApiError> {
     let mut baseline = None;
-    if command.request.needs_search_for_side_effects() {
+    if command.request.can_have_side_effects() {
         baseline = Some(Box::pin(Baseline::read(&api.registry, Changes::new(), command.facts.now)).await);
     }
 

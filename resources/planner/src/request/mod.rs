@@ -201,9 +201,9 @@ impl Request {
         }
     }
 
-    /// Whether the node must search for other verdicts that the command changes than those it names. A block changes none, and the new
-    /// content of a list is meant for all of its rules.
-    pub fn needs_search_for_side_effects(&self) -> bool {
+    /// Whether the command can change other verdicts than it names. A block cannot, and the new content of a list is meant for
+    /// all of its rules.
+    pub fn can_have_side_effects(&self) -> bool {
         match self {
             Request::Protect(_)
             | Request::Unprotect(_)
@@ -211,8 +211,8 @@ impl Request {
             | Request::Nat(..)
             | Request::Replacement { .. }
             | Request::Rollback(_)
-            | Request::ClusterAccess(_) => true,
-            Request::Sync(file) => !file.follows_long_preview(),
+            | Request::ClusterAccess(_)
+            | Request::Sync(_) => true,
             Request::Block(_)
             | Request::Unblock(_)
             | Request::NeverBlock(_)

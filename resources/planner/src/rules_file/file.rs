@@ -19,9 +19,6 @@ use crate::rule::Rules;
 /// Upper limit for the rules and blocks of a file. One revision has room for these and for the objects of the hosts.
 pub const ENTRIES_MAX: usize = 25_000;
 
-/// With more agreed lines, the write leaves the search for side effects to the dry run from which these lines come.
-const SEARCHED_AGAIN_MAX: usize = 1_000;
-
 /// A request to make the cluster equal to a file.
 #[derive(Debug, Default)]
 pub struct RulesFile {
@@ -71,11 +68,6 @@ impl RulesFile {
             return Err(too_many_entries());
         }
         Ok(())
-    }
-
-    /// Whether the client has seen the warnings of this change already, and a second search for them would take long.
-    pub(crate) fn follows_long_preview(&self) -> bool {
-        self.agreed.as_ref().is_some_and(|agreed| agreed.len() > SEARCHED_AGAIN_MAX)
     }
 
     /// The line that writes the network set with this name, as a block or as a part of a list.

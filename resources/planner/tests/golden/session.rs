@@ -107,7 +107,7 @@ impl Case {
 
         let plan = self.plan(&spec, &cluster)?;
         let mut status = plan.status(false);
-        if self.parse(&spec)?.needs_search_for_side_effects() {
+        if self.parse(&spec)?.can_have_side_effects() {
             status.warn(effects::warnings(
                 &cluster.policy(self.now),
                 effects::Change::of_plan(&plan),
