@@ -122,10 +122,9 @@ impl HostRemoval<'_> {
         let (mut compare, mut then) =
             membership::deletion_of_replicas(self.cluster, self.author, hosts, is_purged)?;
 
-        let whose = if hosts.len() == 1 { "its" } else { "their" };
-        let members = membership::listed(hosts);
+        let action = membership::removal_in_words(hosts, ", with its protection and its own rules");
         then.extend(hosts.iter().map(|host| replacement::withdrawal(&host.name)));
-        then.push(audit::entry(format!("removed {members}, with {whose} protection and {whose} own rules"))?);
+        then.push(audit::entry(action)?);
 
         // The leader may remove a host only while it has the record of a silent host.
         if self.requester == Requester::Leader {

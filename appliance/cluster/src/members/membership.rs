@@ -230,7 +230,7 @@ pub async fn remove_replicas(
     author: &Author,
     hosts: &[MemberRecord],
 ) -> Result<(), MembershipError> {
-    let action = format!("removed {}", listed(hosts));
+    let action = removal_in_words(hosts, "");
     let is_purged = false;
 
     for _ in 0..ATTEMPTS {
@@ -262,9 +262,9 @@ pub fn deletion_of_replicas(
     Ok((compare, then))
 }
 
-/// Names each of these members, for the audit trail.
-pub fn listed(hosts: &[MemberRecord]) -> String {
-    Vec::from_iter(hosts.iter().map(|host| MemberRef::from(host).to_string())).join(", ")
+/// The entry of the audit trail for these members. Each has a sentence of its own, which a script can search for, and which ends with `end`.
+pub fn removal_in_words(hosts: &[MemberRecord], end: &str) -> String {
+    Vec::from_iter(hosts.iter().map(|host| format!("removed {}{end}", MemberRef::from(host)))).join("; ")
 }
 
 /// Finds a host that has not returned after a recovery, by id or node name.

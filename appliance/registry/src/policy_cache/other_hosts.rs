@@ -9,7 +9,7 @@ use appliance_analysis::tracer::PreparedPolicy;
 use appliance_cluster::records::{self, MEMBERS, MemberRecord, reported_addresses};
 use appliance_dataplane::policy::address_selector;
 use appliance_resources::protection::endpoint_key;
-use appliance_resources::{AnyResource, Kind, Labels, ResourceKey, Selector};
+use appliance_resources::{AnyResource, Kind, Labels, Port, ResourceKey, Selector};
 use appliance_storage::{Key, Record};
 use serde::Deserialize;
 
@@ -19,25 +19,25 @@ const SELECTORS_MAX: usize = 256;
 /// The records of the other hosts.
 #[derive(Default)]
 pub(super) struct OtherHosts {
-    endpoints: Vec<(EndpointOutline, Record)>,
+    endpoints: Vec<(EndpointFields, Record)>,
     addresses: Vec<Record>,
 }
 
 /// The fields of a stored HostEndpoint that decide whether it is needed. They are decoded much faster than the object.
 #[derive(Deserialize)]
-struct EndpointOutline {
-    metadata: MetadataOutline,
-    spec: SpecOutline,
+struct EndpointFields {
+    metadata: MetadataFields,
+    spec: SpecFields,
 }
 
 #[derive(Deserialize)]
-struct MetadataOutline {
+struct MetadataFields {
     #[serde(default)]
     labels: Labels,
 }
 
 #[derive(Deserialize)]
-struct SpecOutline {
+struct SpecFields {
     node: String,
     #[serde(default)]
     profiles: Vec<String>,
@@ -53,8 +53,8 @@ impl OtherHosts {
         let mut others = OtherHosts::default();
         for record in std::mem::take(all) {
             if record.key.starts_with(&endpoints) && record.key != protected {
-                match serde_json::from_slice::<EndpointOutline>(&record.value) {
-                    Ok(outline) if outline.spec.node != node => others.endpoints.push((outline, record)),
+                match serde_json::from_slice::<EndpointFields>(&record.value) {
+                    Ok(fields) if fields.spec.node != node => others.endpoints.push((fields, record)),
                     _ => all.push(record),
                 }
             } else if reported_addresses::node_of(&record.key).is_some_and(|reporter| reporter != node) {
@@ -75,7 +75,7 @@ impl OtherHosts {
         let selectors = selectors_in_rules(policy);
         if selectors.len() <= SELECTORS_MAX {
             // An endpoint with profiles inherits further labels.
-            self.endpoints.retain(|(EndpointOutline { metadata, spec }, _)| {
+            self.endpoints.retain(|(EndpointFields { metadata, spec }, _)| {
                 selectors
                     .values()
                     .any(|selector| !spec.profiles.is_empty() || selector.matches(&metadata.labels))
@@ -83,7 +83,7 @@ impl OtherHosts {
         }
 
         let mut nodes = BTreeSet::new();
-        nodes.extend(self.endpoints.iter().map(|(outline, _)| outline.spec.node.as_str()));
+        nodes.extend(self.endpoints.iter().map(|(fields, _)| fields.spec.node.as_str()));
         nodes.extend(policy.of_kind(Kind::HostEndpoint).filter_map(|object| match object {
             AnyResource::HostEndpoint(endpoint) => Some(endpoint.spec.node.as_str()),
             _ => None,
@@ -107,7 +107,11 @@ fn selectors_in_rules(policy: &PreparedPolicy) -> BTreeMap<String, Selector> {
     let mut selectors = BTreeMap::new();
     for object in kinds.into_iter().flat_map(|kind| policy.of_kind(kind)) {
         for entity in object.rules().flat_map(|rule| [&rule.source, &rule.destination]) {
+            // Without a selector, the name of a port stands for that port of any endpoint.
+            let names_port =
+                entity.ports.iter().chain(&entity.not_ports).any(|port| matches!(port, Port::Named(_)));
             let matching = address_selector(entity, object.meta().namespace.as_deref());
+            let matching = matching.or_else(|| names_port.then(Selector::all));
             let excluding = Some(entity.not_selector.trim()).filter(|text| !text.is_empty());
 
             for selector in matching.into_iter().chain(excluding.and_then(|text| text.parse().ok())) {

@@ -96,10 +96,13 @@ async fn host_has_only_the_other_hosts_that_its_rules_select() {
         (json!({"selector": "role == 'h2'"}), "10.0.0.1 10.0.0.2 10.0.0.4"),
         (json!({"notSelector": "role == 'h3'"}), "10.0.0.1 10.0.0.3 10.0.0.4"),
         (json!({"selector": "role != 'h2'"}), "10.0.0.1 10.0.0.3 10.0.0.4"),
+        (json!({"ports": ["postgres"]}), "10.0.0.1 10.0.0.2 10.0.0.3 10.0.0.4"),
+        (json!({"notPorts": ["postgres"]}), "10.0.0.1 10.0.0.2 10.0.0.3 10.0.0.4"),
+        (json!({"ports": [5432]}), "10.0.0.1"),
         (json!({"namespaceSelector": "global()"}), "10.0.0.1 10.0.0.2 10.0.0.3 10.0.0.4"),
     ] {
-        node.put("GlobalNetworkPolicy", "own", json!({"ingress": [{"action": "Allow", "source": source}]}))
-            .await;
+        let rule = json!({"action": "Allow", "protocol": "TCP", "source": source});
+        node.put("GlobalNetworkPolicy", "own", json!({"ingress": [rule]})).await;
         let host = of_host(&node).await;
 
         let addresses = host.policy.of_kind(Kind::HostEndpoint).map(|object| match object {

@@ -1,7 +1,8 @@
 //! `POST /cluster/removals`: removes several hosts, selected by name, by label or by how long they have been silent. With `purge`, it also
 //! deletes the objects of each host.
 //!
-//! Each write reads all hosts, and each member applies it. So replicas are removed in *batches*, with one revision for each batch.
+//! Each write reads all hosts, and each member applies it. So replicas are removed in *batches*, with one revision for each batch. The
+//! hosts are removed in the order of their names, so that an error leaves all later ones in the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -72,15 +73,15 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
 }
 
 async fn remove(cluster: &ClusterHandle, author: &Author, hosts: Vec<MemberRecord>) -> Result<(), ApiError> {
-    let (replicas, others): (Vec<_>, Vec<_>) = hosts
-        .into_iter()
-        .partition(|host| host.id != cluster.member && membership::is_replica(cluster, host.id));
-
-    for batch in replicas.chunks(REMOVED_AT_ONCE_MAX) {
-        membership::remove_replicas(cluster, author, batch).await?;
-    }
-    for host in others {
-        membership::remove(cluster, author, &host.id.to_string()).await?;
+    let mut rest = &hosts[..];
+    while let Some(first) = rest.first() {
+        let batch = replicas_at_start(cluster, rest);
+        if batch.is_empty() {
+            membership::remove(cluster, author, &first.id.to_string()).await?;
+        } else {
+            membership::remove_replicas(cluster, author, batch).await?;
+        }
+        rest = &rest[batch.len().max(1)..];
     }
     Ok(())
 }
@@ -95,43 +96,39 @@ async fn purge(
     let removal = HostRemoval { cluster, registry: &api.registry, author, requester: Requester::Operator };
     let objects = api.registry.objects_of_hosts(&hosts.iter().map(|host| host.name.clone()).collect())?;
 
-    if dry_run {
-        for batch in batches(&hosts, &objects, usize::MAX) {
-            removal.preview(batch).await?;
-        }
-        return Ok(objects);
-    }
+    let mut rest = &hosts[..];
+    while let Some(first) = rest.first() {
+        let batch = first_batch(if dry_run { rest } else { replicas_at_start(cluster, rest) }, &objects);
 
-    let (replicas, others): (Vec<_>, Vec<_>) =
-        hosts.into_iter().partition(|host| membership::is_replica(cluster, host.id));
-    for batch in batches(&replicas, &objects, REMOVED_AT_ONCE_MAX) {
-        removal.purge_replicas(batch).await?;
-    }
-    for host in others {
-        removal.purge(&host).await?;
+        if dry_run {
+            removal.preview(batch).await?;
+        } else if batch.is_empty() {
+            removal.purge(first).await?;
+        } else {
+            removal.purge_replicas(batch).await?;
+        }
+        rest = &rest[batch.len().max(1)..];
     }
     Ok(objects)
 }
 
-/// Divides the hosts so that the objects of each batch fit into one transaction.
-fn batches<'a>(
-    mut hosts: &'a [MemberRecord],
-    objects: &Objects,
-    hosts_max: usize,
-) -> Vec<&'a [MemberRecord]> {
-    let mut batches = Vec::new();
-    while !hosts.is_empty() {
-        let mut count = 0;
-        let fitting = hosts.iter().take(hosts_max).take_while(|host| {
-            count += objects.get(&host.name).map_or(0, Vec::len);
-            count <= BULK_OPS_MAX
-        });
+/// The first hosts, as far as they are other replicas and fit into a batch.
+fn replicas_at_start<'a>(cluster: &ClusterHandle, hosts: &'a [MemberRecord]) -> &'a [MemberRecord] {
+    let is_replica =
+        |host: &&MemberRecord| host.id != cluster.member && membership::is_replica(cluster, host.id);
 
-        let (batch, rest) = hosts.split_at(fitting.count().max(1));
-        batches.push(batch);
-        hosts = rest;
-    }
-    batches
+    &hosts[..hosts.iter().take(REMOVED_AT_ONCE_MAX).take_while(is_replica).count()]
+}
+
+/// The first hosts whose objects fit into one transaction. It has at least one host, unless there are none.
+fn first_batch<'a>(hosts: &'a [MemberRecord], objects: &Objects) -> &'a [MemberRecord] {
+    let mut count = 0;
+    let fitting = hosts.iter().take_while(|host| {
+        count += objects.get(&host.name).map_or(0, Vec::len);
+        count <= BULK_OPS_MAX
+    });
+
+    &hosts[..fitting.count().max(1).min(hosts.len())]
 }
 
 async fn check(cluster: &ClusterHandle, request: &Removal) -> Result<(), ApiError> {
