@@ -8,7 +8,7 @@ UNITS='appliance-firewall.service appliance.service'
 # rpm runs its scripts in a chroot instead of setting a variable.
 systemd_runs() { [ -z "${DPKG_ROOT:-}" ] && [ -d /run/systemd/system ]; }
 
-# These avoid `nft list table`, which needs more than 1 KB of memory for each entry of a list.
+# These avoid a listing of our table, which needs more than 1 KB of memory for each entry of a list.
 has_table() { nft list tables 2>/dev/null | grep -qx 'table inet appliance'; }
 
 has_nat() { nft --terse list ruleset inet 2>/dev/null | sed -n '/^table inet appliance {/,/^}/p' | grep -q 'type nat hook'; }
