@@ -1,9 +1,10 @@
 //! Who has changed what: the person and the commands in `history`, and `report`.
 
+use appliance_tests::cluster::{Cluster, Options};
 use appliance_tests::ctl::run;
 use appliance_tests::eventually::eventually_true;
 use appliance_tests::prerequisites::appliance;
-use appliance_tests::testbed::{Testbed, policy};
+use appliance_tests::testbed::{Testbed, object, policy};
 use serde_json::json;
 
 use super::{assert_has, change, ctl, json, protected};
@@ -96,4 +97,50 @@ fn report_says_who_has_opened_each_port_and_when_it_was_used() {
         &ctl(node, "report -o csv").success(),
         &["h1,8055/tcp,172.17.0.9,'=cmd|' /c calc'!A0,daemon,20"],
     );
+}
+
+#[test]
+fn report_of_all_hosts_has_the_rows_and_warnings_of_each_one() {
+    let mut cluster = Cluster::form_with(3, Options { enforce: true, ..Options::default() });
+    cluster.wait_feature_level(12);
+    change(&cluster.nodes[0], "protect --all --yes --now --ssh-port 22");
+    change(&cluster.nodes[0], "allow 8055/tcp --to h2 --comment shop");
+    change(&cluster.nodes[0], "allow 8056/tcp --to h3");
+    cluster.make_leader(0);
+    cluster.nodes[2].stop();
+
+    let report = |hosts: &str| {
+        let output = ctl(&cluster.nodes[0], format!("report -o csv {hosts}").trim());
+        let warnings = output.err.clone();
+        (String::from_iter(output.success().split_inclusive('\n').skip(1)), warnings)
+    };
+    let (rows, warnings): (String, String) = ["h1", "h2", "h3"].map(report).into_iter().unzip();
+
+    assert_has(&rows, &["h2,8055/tcp,anywhere,shop,root", "h3,8056/tcp,anywhere,,root"]);
+    assert_has(&warnings, &["h3: "]);
+    assert_eq!(report(""), (rows, warnings));
+}
+
+#[test]
+fn report_asks_again_for_the_hosts_that_a_large_response_leaves_out() {
+    let cluster = Cluster::form(3, 0);
+    let node = &cluster.nodes[0];
+    let endpoint = |host| {
+        object("HostEndpoint", &format!("name: {host}"), &format!("node: {host}, interfaceName: eth0"))
+    };
+    let rules = vec!["{action: Allow}"; 1_000].join(",");
+    let large =
+        |number| object("GlobalNetworkPolicy", &format!("name: p{number}"), &format!("egress: [{rules}]"));
+    node.create_many(&String::from_iter(
+        ["h1", "h2", "h3"].map(endpoint).into_iter().chain((0..10).map(large)),
+    ));
+
+    let request = json!({"spec": {"all": true, "audit": true}});
+    let response = node.api().ask("POST", "/apis/appliance/v1/exposures?full=true", Some(&request));
+    let described = response.expect("a response").body["status"]["hosts"].as_array().expect("hosts").len();
+    assert!((1..3).contains(&described), "{described}");
+
+    let report = json(&ctl(node, "report -o json"));
+    let hosts = Vec::from_iter(report["ports"].as_array().expect("ports").iter().map(|row| &row["host"]));
+    assert_eq!(hosts, ["h1", "h2", "h3"]);
 }

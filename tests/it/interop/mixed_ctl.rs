@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
+use appliance_tests::cluster::{Cluster, Options};
 use appliance_tests::eventually::{eventually, eventually_true};
 use appliance_tests::prerequisites::{appliance, newest_release, release_0_5};
 use serde_json::Value;
@@ -27,6 +28,22 @@ fn current_ctl_works_with_a_released_node() {
 #[test]
 fn current_version_stores_the_same_objects_as_the_release() {
     check_commands(&newest_release(), &appliance(), &appliance());
+}
+
+/// That node describes the rules of only one host in a response.
+#[test]
+fn report_of_several_hosts_works_with_a_released_node() {
+    let options = Options { enforce: true, binary: Some(newest_release()), ..Options::default() };
+    let cluster = Cluster::form_with(2, options);
+    cluster.wait_feature_level(12);
+    let run =
+        |ctl: &Path, line: &str| cluster.nodes[0].ctl_of(ctl, &Vec::from_iter(line.split(' ')), "").success();
+    run(&newest_release(), "protect --all --yes --now --ssh-port 22 --allow 8055/tcp --wait");
+
+    let report = run(&appliance(), "report -o csv");
+
+    assert!(report.contains("h1,8055/tcp") && report.contains("h2,8055/tcp"), "{report}");
+    assert_eq!(report, run(&newest_release(), "report -o csv"));
 }
 
 /// An upgrade can skip a release, and `ctl` has code of its own for the responses of 0.5.0.

@@ -15,18 +15,24 @@ use crate::api::Api;
 use crate::queries::traffic;
 use crate::verbs::revisions;
 
-/// Adds the last change and the usage to the rules of `host`. `revision` is that of the policy from which these rules come.
-pub(super) async fn add(api: &Api, host: &mut HostExposure, revision: u64) -> Result<(), ApiError> {
+/// Adds the last change and the usage to the rules of `hosts`. `revision` is that of the policy from which these rules come.
+pub(super) async fn add(api: &Api, hosts: &mut [HostExposure], revision: u64) -> Result<(), ApiError> {
+    let answering = hosts.iter().filter(|host| host.answered).map(|host| host.name.clone());
+    let subject = TrafficSubject::Usage { ids: None, revision };
+    let mut replies = traffic::ask(api, answering.collect(), subject).await;
+
+    for host in hosts {
+        let reply = replies.remove(&host.name);
+        add_to_host(api, host, reply)?;
+    }
+    Ok(())
+}
+
+fn add_to_host(api: &Api, host: &mut HostExposure, reply: Option<TrafficReply>) -> Result<(), ApiError> {
     let mut usages = BTreeMap::new();
-    if host.answered {
-        let replies =
-            traffic::ask(api, [host.name.clone()].into(), TrafficSubject::Usage { ids: None, revision })
-                .await;
-        if let Some(TrafficReply::Usage(rules)) = replies.into_values().next() {
-            for rule in rules {
-                usages
-                    .insert(rule.id, RuleUsage { last_seconds_ago: rule.last, watched_seconds: rule.since });
-            }
+    if let Some(TrafficReply::Usage(rules)) = reply {
+        for rule in rules {
+            usages.insert(rule.id, RuleUsage { last_seconds_ago: rule.last, watched_seconds: rule.since });
         }
     }
 

@@ -47,6 +47,10 @@ use crate::request::{Scope, Verb};
 /// response still has the state of each host.
 const TABLES_TIME_MAX: Duration = Duration::from_secs(10);
 
+/// With the flag `full`, a response gets no further hosts after this many rules, or after this time of calculation.
+const FULL_RULES_MAX: usize = 20_000;
+const FULL_TIME_MAX: Duration = Duration::from_secs(2);
+
 pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let spec: ExposureRequest = queries::read_request(call, body)?;
     let is_own = |host: &String| *host == api.options.node_name;
@@ -112,7 +116,9 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
         });
     }
 
-    let is_overview = hosts.len() != 1 || spec.all;
+    let is_full = spec.flags.full;
+    let is_overview = !is_full && (hosts.len() != 1 || spec.all);
+    let is_about_one_host = hosts.len() == 1;
     let detail = if is_overview {
         if preview.is_empty() { Detail::WithoutRules } else { Detail::WithPaths }
     } else if spec.tiers {
@@ -147,15 +153,20 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
             may_continue,
         };
         let kubernetes_advice = kubernetes_advice(&policy, &replies);
-        for host in hosts.iter_mut().take_while(|_| may_continue()) {
-            let reply = replies.remove(&host.name);
-            policy.describe(host, reply);
+        if is_full {
+            policy.describe_first(&mut hosts, &mut replies);
+        } else {
+            for host in hosts.iter_mut().take_while(|_| may_continue()) {
+                policy.describe(host, replies.remove(&host.name));
+            }
         }
+
         let (blocks, more_blocks) =
             if has_left_open { (Vec::new(), 0) } else { blocks::first(&registry, prepared, &changed_keys)? };
         Ok::<_, ApiError>(ExposureStatus {
             revision: stored.revision.0,
             hosts,
+            is_full,
             blocks,
             more_blocks,
             never_blocked: spared::never_blocked(registry.reader())?.all().iter().map(net_text).collect(),
@@ -166,32 +177,16 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
     });
     let mut status = status.await??;
 
-    // The status of this host alone also has the alarms of its node.
-    if let [host] = &mut status.hosts[..]
-        && host.name == api.cluster().node_name
-    {
-        host.alarms.extend(others_with_lost_changes(api)?);
-        host.alarms.extend(api.cluster().entry.as_ref().and_then(Entry::refusal).map(Message::from));
-        for alarm in [
-            lost_data::ALARM,
-            periodic_snapshots::ALARM,
-            readmission::ALARM,
-            replaced_host::ALARM,
-            taken_ports::ALARM,
-            taken_ports::SHARED_ALARM,
-        ] {
-            host.alarms.extend(api.cluster().alarms.messages_of(alarm));
-        }
-        host.alarms.extend(readmission::describe_removal(api.cluster()));
+    let has_details = is_full || is_about_one_host;
+    for host in status.hosts.iter_mut().filter(|host| has_details && host.name == api.cluster().node_name) {
+        host.alarms.extend(own_alarms(api)?);
     }
     for host in &mut status.hosts {
         host.problems.extend(host.alarms.iter().map(Message::to_string));
     }
 
-    if spec.audit
-        && let [host] = &mut status.hosts[..]
-    {
-        audit::add(api, host, status.revision).await?;
+    if spec.audit && has_details {
+        audit::add(api, &mut status.hosts, status.revision).await?;
     }
     let status = if spec.flags.view { status } else { released::exposure(status) };
     queries::created(ExposureRequest::KIND, &status)
@@ -215,6 +210,26 @@ fn kubernetes_advice(policy: &Policy<'_>, replies: &BTreeMap<String, ServicesRep
     advice.map(|advice| advice.messages).unwrap_or_default()
 }
 
+/// The alarms of this node that concern the protection of its host.
+fn own_alarms(api: &Api) -> Result<Vec<Message>, ApiError> {
+    let cluster = api.cluster();
+
+    let mut alarms = others_with_lost_changes(api)?;
+    alarms.extend(cluster.entry.as_ref().and_then(Entry::refusal).map(Message::from));
+    for alarm in [
+        lost_data::ALARM,
+        periodic_snapshots::ALARM,
+        readmission::ALARM,
+        replaced_host::ALARM,
+        taken_ports::ALARM,
+        taken_ports::SHARED_ALARM,
+    ] {
+        alarms.extend(cluster.alarms.messages_of(alarm));
+    }
+    alarms.extend(readmission::describe_removal(cluster));
+    Ok(alarms)
+}
+
 /// The alarms about other hosts that have enforced changes which the store has lost. If this server was reverted to an older state, nothing
 /// on its own host shows that. Only a leader has the reports of the others at hand.
 fn others_with_lost_changes(api: &Api) -> Result<Vec<Message>, ApiError> {
@@ -236,7 +251,9 @@ pub(crate) fn members(api: &Api, hosts: &BTreeSet<String>, all: bool) -> Result<
     if cluster.removed && members.iter().all(|member| member.name != cluster.node_name) {
         members.push(MemberRecord::new(cluster.member, &cluster.node_name, OffsetDateTime::UNIX_EPOCH));
     }
-    if let Some(unknown) = hosts.iter().find(|name| members.iter().all(|member| member.name != **name)) {
+
+    let names = BTreeSet::from_iter(members.iter().map(|member| &member.name));
+    if let Some(unknown) = hosts.iter().find(|name| !names.contains(name)) {
         let message = Message::from(format!("no member has the name {unknown}; "))
             .mention("status --all")
             .then(" lists them");
@@ -273,6 +290,23 @@ struct Policy<'a> {
 }
 
 impl Policy<'_> {
+    /// Describes as many of the hosts as fit into one response, and removes the others. The first host always fits.
+    fn describe_first(&self, hosts: &mut Vec<HostExposure>, replies: &mut BTreeMap<String, ServicesReply>) {
+        let start = Instant::now();
+        let mut rules = 0;
+
+        let last = hosts.iter_mut().position(|host| {
+            self.time_for_tables.set(TABLES_TIME_MAX);
+            self.describe(host, replies.remove(&host.name));
+
+            for endpoint in &host.exposure.endpoints {
+                rules += endpoint.rules.len() + endpoint.outgoing.len();
+            }
+            rules >= FULL_RULES_MAX || start.elapsed() >= FULL_TIME_MAX
+        });
+        hosts.truncate(last.map_or(usize::MAX, |last| last + 1));
+    }
+
     /// Adds the answer of a host, and what the policy means for its services.
     fn describe(&self, host: &mut HostExposure, reply: Option<ServicesReply>) {
         host.answered = reply.is_some();

@@ -32,9 +32,9 @@ pub(super) async fn ask_with(
     extra: Extra,
 ) -> Result<ExposureStatus, CommandError> {
     let flags = match extra {
-        Extra::Remarks => ExposureFlags { view: false, access: false, remarks: true },
-        Extra::Words => ExposureFlags { view: true, access: false, remarks: false },
-        Extra::Tables => ExposureFlags { view: true, access: true, remarks: false },
+        Extra::Remarks => ExposureFlags { remarks: true, ..request.flags },
+        Extra::Words => ExposureFlags { view: true, ..request.flags },
+        Extra::Tables => ExposureFlags { view: true, access: true, ..request.flags },
     };
     let mut status = stored::query(client, &ExposureRequest { flags, ..request }).await?;
 

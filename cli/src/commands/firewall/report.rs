@@ -1,12 +1,16 @@
-//! `report`: lists the open ports of all hosts or of the named ones, for an audit, as a table, CSV or JSON. It asks the hosts one at a
-//! time. `facts::port_rows` builds the rows for people, and `facts::report` those for scripts.
+//! `report`: lists the open ports of all hosts or of the named ones, for an audit, as a table, CSV or JSON.
+//! `facts::port_rows` builds the rows for people, and `facts::report` those for scripts.
 
-use appliance_protocol::queries::exposure::ExposureRequest;
+use std::collections::BTreeSet;
+
+use appliance_analysis::exposure::HostExposure;
+use appliance_protocol::queries::exposure::{ExposureFlags, ExposureRequest};
 use appliance_resources::Message;
 use serde_json::json;
 
 use super::exposure::{self, Extra};
 use crate::args::rules_file::{Report, ReportFormat};
+use crate::client::Client;
 use crate::console::printout::{OutputFormat, Printout};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
@@ -28,16 +32,13 @@ pub(crate) async fn run(args: &Report, env: &mut Environment) -> Result<ExitStat
 
     let mut viewed = Vec::new();
     let mut rows = Vec::new();
+    let mut audit = Audit::new(all.hosts.iter().map(|host| host.name.clone()).collect(), extra);
     let activity = client.progress().begin("");
-    for (done, summary) in all.hosts.iter().enumerate() {
-        activity.update(format_args!("asking {}, host {} of {}", summary.name, done + 1, all.hosts.len()));
+    while !audit.remaining.is_empty() {
+        let done = all.hosts.len() - audit.remaining.len();
+        activity.update(format_args!("asking the hosts, {done} of {} are done", all.hosts.len()));
 
-        let request = ExposureRequest {
-            hosts: [summary.name.clone()].into(),
-            audit: true,
-            ..ExposureRequest::default()
-        };
-        for host in exposure::ask_with(&client, request, extra).await?.hosts {
+        for host in audit.next_hosts(&client).await? {
             for problem in facts::host::problems(&host) {
                 env.console.warn(Message::from(format!("{}: ", host.name)).then(problem));
             }
@@ -59,4 +60,42 @@ pub(crate) async fn run(args: &Report, env: &mut Environment) -> Result<ExitStat
         .without_view_if(!has_view);
     env.console.print(printout);
     Ok(ExitStatus::Success)
+}
+
+/// Fetches the rules of many hosts. Each request makes the node ask all hosts and read all members, so it names as many hosts as possible.
+struct Audit {
+    remaining: BTreeSet<String>,
+    /// How many hosts the next request names.
+    at_once: usize,
+    /// Whether the node describes only one host fully, as 0.6.0 does.
+    is_old_node: bool,
+    extra: Extra,
+}
+
+impl Audit {
+    fn new(hosts: BTreeSet<String>, extra: Extra) -> Audit {
+        Audit { at_once: hosts.len(), remaining: hosts, is_old_node: false, extra }
+    }
+
+    /// Sends one request, and returns the hosts that the response describes fully.
+    async fn next_hosts(&mut self, client: &Client) -> Result<Vec<HostExposure>, CommandError> {
+        let count = if self.is_old_node { 1 } else { self.at_once };
+        let hosts = BTreeSet::from_iter(self.remaining.iter().take(count).cloned());
+        let flags = ExposureFlags { full: hosts.len() > 1, ..ExposureFlags::default() };
+
+        let request = ExposureRequest { hosts, audit: true, flags, ..ExposureRequest::default() };
+        let status = exposure::ask_with(client, request, self.extra).await?;
+        if flags.full && !status.is_full {
+            self.is_old_node = true;
+            return Ok(Vec::new());
+        }
+
+        // Each response has the first host, so the loop of the caller ends.
+        self.remaining.pop_first();
+        for host in &status.hosts {
+            self.remaining.remove(&host.name);
+        }
+        self.at_once = 2 * status.hosts.len().max(1);
+        Ok(status.hosts)
+    }
 }

@@ -63,6 +63,9 @@ flags! {
         pub access: bool,
         /// The remarks of each host, without the tables.
         pub remarks: bool,
+        /// Each of several hosts is described as fully as in a response about it alone. The response then has only the first hosts, if
+        /// their rules are many.
+        pub full: bool,
     }
 }
 
@@ -86,6 +89,9 @@ pub struct ExposureStatus {
     pub revision: u64,
     /// The hosts, by name.
     pub hosts: Vec<HostExposure>,
+    /// Whether the node has followed the flag `full`, which an older node ignores.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_full: bool,
     /// The first blocks.
     pub blocks: Vec<Block>,
     /// The number of the other blocks.

@@ -48,8 +48,8 @@ pub(super) const COMMON: &[&str] = &[
     "status --json",
     "status --all",
     "status --port 22",
-    // Without a name, `report` would wait some seconds for each host that has no process.
     "report h1",
+    "report",
     "drops",
     "flows",
     "trace 192.0.2.1 h1:22",
