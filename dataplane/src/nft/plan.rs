@@ -40,8 +40,14 @@ const LARGE_MEMBERS: usize = 10_000;
 /// transactions, but the events of one must fit into the buffer for them.
 const FILL_MEMBERS: usize = 25_000;
 
-/// The operations in each transaction of the first step. nft needs about 10 KB for each rule, and has a time limit.
-const PREPARED_OPERATIONS_MAX: usize = 8_000;
+/// The work in each transaction of the first step, counted in rules. nft needs about 10 KB for each rule, and has a time limit.
+const PREPARED_RULES_MAX: usize = 8_000;
+
+/// A new set counts as this many rules, because the kernel compares its name with those of all other sets.
+const RULES_PER_SET: usize = 16;
+
+/// So many members of a new set need as much memory as one rule.
+const MEMBERS_PER_RULE: usize = 6;
 
 /// How an empty table is filled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,8 +108,9 @@ fn steps<'a>(mut changes: Changes<'a>, actual: &Actual, wanted: &'a Ruleset) -> 
     let new_sets = changes.new_sets.iter().map(|(name, set)| ((*name).to_owned(), *set)).chain(copies);
     let (large, small): (Vec<_>, Vec<_>) = new_sets.partition(|(_, set)| set.elements.len() > LARGE_MEMBERS);
 
-    let (prepare, switch) = (prepare(changes, small, &copied), switch(changes, &copied));
-    let needs_separate_switch = prepare.len() > PREPARED_OPERATIONS_MAX
+    let prepare = divide(prepare(changes, small, &copied));
+    let switch = switch(changes, &copied);
+    let needs_separate_switch = prepare.len() > 1
         || reaches_new_chain(changes)
         || changes.new_sets.values().any(|set| set.kind.is_interval())
         || copied.iter().any(|name| wanted.sets.get(*name).is_some_and(|set| set.kind.is_interval()));
@@ -116,10 +123,10 @@ fn steps<'a>(mut changes: Changes<'a>, actual: &Actual, wanted: &'a Ruleset) -> 
     plan.extend(fill(&large, changes.table_missing));
     plan.extend([wider_filters, additions_first]);
     if needs_separate_switch {
-        plan.extend(prepare.chunks(PREPARED_OPERATIONS_MAX).map(<[_]>::to_vec));
+        plan.extend(prepare);
         plan.push(switch);
     } else {
-        plan.push([prepare, switch].concat());
+        plan.push(prepare.into_iter().flatten().chain(switch).collect());
     }
 
     // The rules use the copies here, so the original sets can change. Then the rules return to them, and the rest is cleaned up.
@@ -132,6 +139,29 @@ fn steps<'a>(mut changes: Changes<'a>, actual: &Actual, wanted: &'a Ruleset) -> 
     ]);
     plan.retain(|transaction| !transaction.is_empty());
     plan
+}
+
+/// Divides the first step into transactions that nft can run with little memory and within its time limit.
+fn divide(prepare: Transaction) -> Vec<Transaction> {
+    let mut parts: Vec<Transaction> = Vec::new();
+    let mut room = 0;
+
+    for operation in prepare {
+        let work = match &operation {
+            Operation::AddSet { set, .. } => RULES_PER_SET + set.elements.len() / MEMBERS_PER_RULE,
+            _ => 1,
+        };
+
+        match parts.last_mut() {
+            Some(part) if work <= room => part.push(operation),
+            _ => {
+                parts.push(vec![operation]);
+                room = PREPARED_RULES_MAX;
+            }
+        }
+        room = room.saturating_sub(work);
+    }
+    parts
 }
 
 /// Creates large sets, which no rule uses yet.
@@ -505,13 +535,29 @@ mod tests {
     fn long_new_chain_is_filled_in_parts_before_a_rule_leads_to_it() {
         let old = ruleset("s", SetKind::Addresses(Family::V4), &[]);
         let mut new = old.clone();
-        let rules = vec![Rule::new("", vec![Expr::Counter]); PREPARED_OPERATIONS_MAX];
+        let rules = vec![Rule::new("", vec![Expr::Counter]); PREPARED_RULES_MAX];
         new.chains.insert("long".into(), Chain::new(rules));
         new.chains.insert("ep".into(), Chain::new(vec![Rule::new("", vec![Expr::jump("long")])]));
 
         let steps = plan(&Actual::committed(&old), &new, LoadMode::Direct);
 
-        assert_eq!(Vec::from_iter(steps.iter().map(Vec::len)), [PREPARED_OPERATIONS_MAX, 1, 2]);
+        assert_eq!(Vec::from_iter(steps.iter().map(Vec::len)), [PREPARED_RULES_MAX, 1, 2]);
         assert!(matches!(&steps[2][0], Operation::FlushChain { name } if name == "ep"));
+    }
+
+    /// In one transaction, 100 sets of 10,000 networks need 1.3 GB, and 8,000 small sets beside 8,000 others exceed the time limit.
+    #[test]
+    fn many_new_sets_are_created_in_parts() {
+        for (sets, members, expected) in [(1_200, 2, vec![500, 500, 200]), (10, 10_000, vec![4, 4, 2])] {
+            let old = ruleset("s", SetKind::Addresses(Family::V4), &[]);
+            let address = |number: u32| Element::Net(std::net::IpAddr::from(number.to_be_bytes()).into());
+            let set = Set::new(SetKind::Addresses(Family::V4), (0..members).map(address).collect());
+
+            let mut new = old.clone();
+            new.sets.extend((0..sets).map(|number| (format!("new{number}"), set.clone())));
+            let steps = plan(&Actual::committed(&old), &new, LoadMode::Direct);
+
+            assert_eq!(Vec::from_iter(steps.iter().map(Vec::len)), expected);
+        }
     }
 }
