@@ -15,6 +15,9 @@ pub(crate) const DIRECTORY_MODE: u32 = 0o700;
 /// Upper limit for the size of a file that is read.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
+/// The same for the node's own JSON files. Some of them grow with the rules, the traffic or the members.
+const JSON_BYTES_MAX: u64 = 256 * 1024 * 1024;
+
 /// A file or directory that cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot {action} {path}: {source}", path = .path.display())]
@@ -31,12 +34,15 @@ pub fn cannot(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Fi
 
 /// Returns `None` if the file does not exist.
 pub fn read(path: &Path) -> Result<Option<Vec<u8>>, FileError> {
+    read_up_to(path, FILE_BYTES_MAX)
+}
+
+fn read_up_to(path: &Path, bytes_max: u64) -> Result<Option<Vec<u8>>, FileError> {
     let read = || -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
-        match File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 {
-            0..=FILE_BYTES_MAX => Ok(bytes),
-            _ => Err(io::ErrorKind::FileTooLarge.into()),
-        }
+        let length = File::open(path)?.take(bytes_max + 1).read_to_end(&mut bytes)?;
+
+        if length as u64 <= bytes_max { Ok(bytes) } else { Err(io::ErrorKind::FileTooLarge.into()) }
     };
     if_exists(read()).map_err(cannot("read", path))
 }
@@ -49,7 +55,7 @@ pub fn read_text(path: &Path) -> Result<Option<String>, FileError> {
 
 /// Returns `None` if the file does not exist.
 pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, FileError> {
-    let value = read(path)?.map(|bytes| serde_json::from_slice(&bytes)).transpose();
+    let value = read_up_to(path, JSON_BYTES_MAX)?.map(|bytes| serde_json::from_slice(&bytes)).transpose();
     value.map_err(|error| cannot("read", path)(error.into()))
 }
 

@@ -175,3 +175,18 @@ fn use_of_a_rule_begins_again_when_it_changes() {
         archive.usage(100, None).iter().map(|rule| (rule.packets, rule.since, rule.last)).collect();
     assert_eq!(usage, [(3, 100, Some(95)), (0, 40, None)]);
 }
+
+#[test]
+fn use_of_25_000_rules_outlasts_a_restart() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = folder.path().join("traffic.json");
+    let mut archive = Archive::default();
+    archive.set_rules(0, &(0..25_000).map(|id| (id, 10)).collect());
+    archive.matched(5, 24_999, 3);
+
+    archive.save(&path, 100, Time(CLOCK));
+    let (loaded, now) = Archive::load(&path, BYTES, Time(CLOCK));
+
+    let usage = loaded.usage(now, None);
+    assert_eq!((usage.len(), usage.last().map(|rule| rule.packets)), (25_000, Some(3)));
+}
