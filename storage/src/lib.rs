@@ -57,7 +57,7 @@ pub use apply::{
     command::{Command, Compare, Edit, Op},
     limits::{
         BULK_BYTES_MAX, BULK_OPS_MAX, COMMAND_BYTES_MAX, PREFIX_COMPARES_MAX, TXN_OPS_MAX, UPLOAD_BYTES_MAX,
-        VALUE_BYTES_MAX, WRITE_ENCODED_BYTES_MAX,
+        VALUE_BYTES_MAX, WRITE_ENCODED_BYTES_MAX, WRITE_OPS_MAX,
     },
     outcome::{Outcome, Reply},
 };

@@ -164,6 +164,9 @@ pub struct Preview {
     pub dry_run: bool,
 }
 
+/// Upper limit for the replicas that one revision removes. Each needs nine of the 1,024 compares and operations of a transaction.
+pub const REMOVED_AT_ONCE_MAX: usize = 100;
+
 /// The request to remove the hosts that meet all of these conditions.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]

@@ -34,7 +34,7 @@ const BULK_COMPARES_MAX: usize = BULK_OPS_MAX + 1_000;
 
 /// Maximum number of operations, and of compares, in a [`Command::Write`]: [`BULK_OPS_MAX`] objects, and the records that they
 /// need or that are deleted with them.
-const WRITE_OPS_MAX: usize = 3 * BULK_OPS_MAX;
+pub const WRITE_OPS_MAX: usize = 3 * BULK_OPS_MAX;
 
 /// Maximum size of all keys and values in a [`Command::Bulk`] or [`Command::Write`], before compression.
 pub const BULK_BYTES_MAX: usize = 16 * 1_024 * 1_024;

@@ -20,9 +20,6 @@ use crate::retry::Retry;
 /// How often a change of a record is repeated when another write was faster.
 const ATTEMPTS: usize = 10;
 
-/// Upper limit for the replicas that one revision removes. Each needs nine of the [`appliance_storage::TXN_OPS_MAX`] compares and operations.
-pub const REMOVED_AT_ONCE_MAX: usize = 100;
-
 /// How long a promotion tries the connection between a replica and the voters. Directly after a join, the transport may not know the new
 /// address yet. The first attempts also fail while the host restarts.
 const REPLICA_PROBE: Retry = Retry { timeout: Duration::from_secs(5), pause: Duration::from_millis(200) };
@@ -224,7 +221,7 @@ pub fn is_replica(cluster: &ClusterHandle, id: MemberId) -> bool {
     store.reader().contains(&records::member_key(id)) && !store.raft().status().is_in_group(id.0)
 }
 
-/// Removes up to [`REMOVED_AT_ONCE_MAX`] replicas in one revision. If one enters the Raft group meanwhile, the leader's cleanup takes it out.
+/// Removes up to [`appliance_protocol::members::REMOVED_AT_ONCE_MAX`] replicas in one revision. If one enters the Raft group meanwhile, the leader's cleanup takes it out.
 pub async fn remove_replicas(
     cluster: &ClusterHandle,
     author: &Author,

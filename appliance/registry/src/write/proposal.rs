@@ -7,7 +7,7 @@ use appliance_cluster::records::feature_level::{self, LARGE_VALUES, UPLOADED_WRI
 use appliance_resources::{AnyResource, Kind, OBJECT_BYTES_MAX, Status};
 use appliance_storage::{
     Author, BULK_BYTES_MAX, COMMAND_BYTES_MAX, Command, Compare, Delta, Edit, Fatal, LARGE_VALUE_BYTES, Op,
-    Reader, UPLOAD_BYTES_MAX, VALUE_BYTES_MAX, WRITE_ENCODED_BYTES_MAX,
+    Reader, UPLOAD_BYTES_MAX, VALUE_BYTES_MAX, WRITE_ENCODED_BYTES_MAX, WRITE_OPS_MAX,
 };
 
 use crate::error::ApiError;
@@ -17,9 +17,6 @@ const TRIAL_BYTES_MAX: usize = VALUE_BYTES_MAX - 64 * 1024;
 
 /// The most that the `deletionTimestamp` and its related fields add to an object.
 const DELETION_BYTES: usize = 256;
-
-/// Upper limit for the operations of one write, and for its conditions. The store refuses more.
-const OBJECTS_MAX: usize = 30_000;
 
 /// A transaction that does `then` if every compare holds.
 #[derive(Clone)]
@@ -107,9 +104,9 @@ impl Proposal {
     /// Applies the limits of the store, whose own refusals speak of operations and compares.
     fn check_size(&self, level: u32) -> Result<(), ApiError> {
         let objects = self.then.len().max(self.compare.len());
-        if objects > OBJECTS_MAX {
+        if objects > WRITE_OPS_MAX {
             let why = format!(
-                "the change concerns {objects} rules and other objects, and the limit is {OBJECTS_MAX}; make it in several steps: \
+                "the change concerns {objects} rules and other objects, and the limit is {WRITE_OPS_MAX}; make it in several steps: \
                  in a rules file, add or remove only some of the lines at a time"
             );
             return Err(Status::bad_request(why).into());

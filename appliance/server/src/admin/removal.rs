@@ -7,11 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_cluster::members::cluster_handle::ClusterHandle;
-use appliance_cluster::members::membership::{self, MembershipError, REMOVED_AT_ONCE_MAX};
+use appliance_cluster::members::membership::{self, MembershipError};
 use appliance_cluster::members::raise_feature_level::why_missing;
 use appliance_cluster::records::feature_level::FLEETS;
 use appliance_cluster::records::{self, MemberId, MemberRecord, RemovedRecord, silent_hosts};
-use appliance_protocol::members::{MemberName, Removal, Removed, RemovedHost};
+use appliance_protocol::members::{MemberName, REMOVED_AT_ONCE_MAX, Removal, Removed, RemovedHost};
 use appliance_registry::error::ApiError;
 use appliance_registry::planner_source::labels_of_host;
 use appliance_resources::compact::CompactSort;

@@ -3,7 +3,9 @@
 use std::slice;
 
 use appliance_protocol::admin_plan::AdminChange;
-use appliance_protocol::members::{MemberChange, MemberName, Removal, Removed, RemovedHost};
+use appliance_protocol::members::{
+    MemberChange, MemberName, REMOVED_AT_ONCE_MAX, Removal, Removed, RemovedHost,
+};
 use appliance_resources::Message;
 use appliance_resources::compact::CollectMap;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
@@ -20,9 +22,6 @@ use crate::output::table::Table;
 use crate::views::cluster::members;
 use crate::views::words::{duration, many};
 use crate::write::gate::{Checked, Consent, Untried};
-
-/// Upper limit for the hosts of one request. The node removes that many replicas in one revision.
-const BATCH_MAX: usize = 100;
 
 pub(super) async fn run(args: &MemberRemove, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let has_only_names = args.labels.is_empty() && args.silent_for.is_none() && !args.purge && !args.dry_run;
@@ -73,7 +72,7 @@ async fn remove_several(args: &MemberRemove, env: &mut Environment) -> Result<Ex
     let checked = untried.pass(env, Consent::always(args.yes, question(hosts.len(), args.purge)))?;
 
     let mut names = Vec::new();
-    for batch in hosts.chunks(BATCH_MAX) {
+    for batch in hosts.chunks(REMOVED_AT_ONCE_MAX) {
         names.extend(remove_batch(env, &client, &checked, &request, batch).await?);
     }
 

@@ -16,6 +16,7 @@ pub fn value(constant: &str) -> usize {
         units.iter().find_map(|(call, unit)| Some((expression.strip_prefix(call)?, unit))).expect("a unit");
     let factor = |factor: &str| match factor.trim() {
         "OBJECT_BYTES_MAX" => appliance_resources::OBJECT_BYTES_MAX,
+        "BULK_OPS_MAX" => value("storage/src/apply/limits.rs BULK_OPS_MAX"),
         number => {
             number.replace('_', "").parse().unwrap_or_else(|_| panic!("cannot read {constant}: {expression}"))
         }
