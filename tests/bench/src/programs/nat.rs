@@ -12,7 +12,7 @@ use appliance_bench::targets::{RELEASE_0_6, middle, milliseconds, print_heading,
 use appliance_tests::netns::{Host, Lan, Namespace};
 use appliance_tests::node::Node;
 use appliance_tests::other_firewalls::OtherFirewalls;
-use appliance_tests::prerequisites;
+use appliance_tests::{ctl, prerequisites};
 
 use crate::programs::long_lists;
 
@@ -82,10 +82,13 @@ pub(crate) fn run(arguments: &[String]) {
     beside_list(&lan, &baseline);
 }
 
-/// The minimal table has no list, so the ratio includes the lookup of the source in the blocked networks.
+/// The minimal table has no list, so the ratio includes the lookup of the source in the blocked networks. A second minimal table has that
+/// lookup, and so shows the least that a firewall with this list can cost.
 fn beside_list(lan: &Lan, baseline: &Path) {
-    let [ours, theirs, minimal] = [8, 9, 10].map(|number| Gateway::new(lan.host(number)));
+    let [ours, theirs, minimal, with_list] = [8, 9, 10, 12].map(|number| Gateway::new(lan.host(number)));
     minimal.load_minimal_table();
+    with_list.load_minimal_table();
+    with_list.add_list_to_minimal_table();
     let _nodes = [(&ours, &*prerequisites::appliance()), (&theirs, baseline)].map(|(gateway, binary)| {
         let node = gateway.start_node_of(binary, 1, true);
         let block = ["block", "-f", "-", "--list", "feed", "--wait"];
@@ -96,14 +99,16 @@ fn beside_list(lan: &Lan, baseline: &Path) {
     // The receiver discards a frame for another hardware address at once, so that one costs only the time of the sender.
     let nobody = Gateway::new(lan.host(11));
     nobody.client.ip(&["neighbour", "add", SERVER, "lladdr", "02:00:00:00:00:01", "dev", "eth1"]);
-    let mut sockets = Vec::from([&ours, &theirs, &minimal].map(Gateway::establish));
+    let mut sockets = Vec::from([&ours, &theirs, &minimal, &with_list].map(Gateway::establish));
     sockets.push(datagrams::socket(&nobody.client, CLIENT, LAST_PORT));
 
     let times = datagrams::nanoseconds(&sockets);
-    let times = Vec::from_iter(times.iter().map(|time| time - times[3]));
+    let times = Vec::from_iter(times.iter().map(|time| time - times[4]));
     print_row("forwarded beside 50,000 networks, less the sender, ns", times[0], None);
     print_row("  against a minimal nft table", times[0] / times[2], Some(1.25));
     print_row("  against a minimal nft table, 0.6.0", times[1] / times[2], None);
+    print_row("  against a minimal nft table with the same list", times[0] / times[3], None);
+    print_row("the minimal table with the list against that without", times[3] / times[2], None);
 }
 
 impl Gateway {
@@ -164,6 +169,18 @@ impl Gateway {
             self.host.namespace.shell(&format!("echo 1 >/proc/sys/net/ipv4/ip_forward; nft '{table}'")),
             ""
         );
+    }
+
+    fn add_list_to_minimal_table(&self) {
+        let networks = long_lists::networks(BLOCKED_NETWORKS).replace('\n', ",");
+        let script = format!(
+            "table ip minimal {{
+                set blocked {{ type ipv4_addr; flags interval; elements = {{ {networks} }}; }}
+            }}
+            insert rule ip minimal forward ip saddr @blocked drop\n"
+        );
+
+        let _ = ctl::run(self.host.namespace.command("nft").args(["-f", "-"]), &script).success();
     }
 
     /// A socket of the client that has had a response.
