@@ -18,6 +18,8 @@ pub(super) struct Changes {
     /// The total size of the interval sets that the commands change. It measures their cost at boot, because nft sorts such a set again
     /// for each command.
     pub(super) sorted_members: usize,
+    /// The members of sets that the commands name. nft needs about 1 KB for each.
+    pub(super) members: usize,
     /// Whether more than blocks has changed.
     pub(super) has_rules: bool,
 }
@@ -43,7 +45,7 @@ impl Changes {
         }
 
         let table = &new.table;
-        let mut changes = Changes { commands: String::new(), sorted_members: 0, has_rules };
+        let mut changes = Changes { commands: String::new(), sorted_members: 0, members: 0, has_rules };
         // The sets and chains that are written with their whole content.
         let mut written = Ruleset::new(table);
 
@@ -76,6 +78,7 @@ impl Changes {
                     changes.change_set(table, name, [earlier, set], steps)
                 }
                 _ => {
+                    changes.members += set.elements.len();
                     written.sets.insert(name.clone(), set.clone());
                 }
             }
@@ -88,6 +91,7 @@ impl Changes {
 
     fn change_set(&mut self, table: &str, name: &str, [old, new]: [&Set; 2], steps: &Steps) {
         let delta = new.elements.delta_from(&old.elements);
+        self.members += delta.added.len() + delta.removed.len();
         if new.kind.is_interval() && !delta.is_empty() {
             self.sorted_members += new.elements.len();
         }

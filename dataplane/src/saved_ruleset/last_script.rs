@@ -22,8 +22,12 @@ const APPEND_FROM_BYTES: usize = 32 * 1024;
 /// Upper limit for the changes in one script, because each makes the boot slower.
 const CHANGES_MAX: usize = 1_000;
 
-/// Upper limit for the size of all changes, because a boot loads them at once. nft needs about 30 MB for so many members.
+/// Upper limit for the size of all changes, because a boot loads them at once.
 const APPENDED_BYTES_MAX: usize = 512 * 1024;
+
+/// Upper limit for the members in all changes. A boot loads most of them together with the rules, so a list among them could leave a small
+/// device without any rules. Only a new script divides that list into steps.
+const APPENDED_MEMBERS_MAX: usize = 4_000;
 
 /// Upper limit for the sum of [`Changes::sorted_members`], the cost of the changes at boot. It allows 100 changes of 100,000 networks.
 const SORTED_MEMBERS_MAX: usize = 10_000_000;
@@ -36,6 +40,7 @@ pub struct LastScript {
     /// The size of the script before anything was appended. The appended changes may add at most as much again.
     first_bytes: usize,
     appended_bytes: usize,
+    appended_members: usize,
     changes: usize,
     sorted_members: usize,
 }
@@ -65,6 +70,7 @@ impl LastScript {
             checksum,
             first_bytes: text.len(),
             appended_bytes: 0,
+            appended_members: 0,
             changes: 0,
             sorted_members: 0,
         })
@@ -77,6 +83,7 @@ impl LastScript {
         }
         Changes::between(&self.ruleset, ruleset, &self.steps).filter(|changes| {
             self.appended_bytes + changes.commands.len() <= self.first_bytes.min(APPENDED_BYTES_MAX)
+                && self.appended_members + changes.members <= APPENDED_MEMBERS_MAX
                 && self.sorted_members + changes.sorted_members <= SORTED_MEMBERS_MAX
         })
     }
@@ -100,6 +107,7 @@ impl LastScript {
         let text = format!("{}{line}", changes.commands);
         file.write_all(text.as_bytes())?;
         self.appended_bytes += text.len();
+        self.appended_members += changes.members;
         self.changes += 1;
         self.sorted_members += changes.sorted_members;
         file.sync_data()

@@ -202,6 +202,48 @@ fn removal_from_a_long_list_is_appended_only_if_the_list_is_blocked() {
 }
 
 #[test]
+fn lists_that_arrive_after_a_save_are_not_loaded_together_with_the_rules() {
+    let address = |number| Element::address(Ipv4Addr::from_bits(number).into());
+    let net =
+        |number: u32| Element::Net(format!("11.{}.{}.0/24", number / 128, number % 128 * 2).parse().unwrap());
+    let kinds: [(_, fn(u32) -> Element); 2] =
+        [(SetKind::Addresses(Family::V4), address), (SetKind::Nets(Family::V4), net)];
+
+    // The names and sizes of the lists after each change: one new list, several short ones, and one that grows.
+    let histories: [&[(&str, u32)]; 3] = [
+        &[("l4_a", 15_000)],
+        &[
+            ("l4_a", 2_500),
+            ("l4_b", 2_500),
+            ("l4_c", 2_500),
+            ("l4_d", 2_500),
+            ("l4_e", 2_500),
+            ("l4_f", 2_500),
+        ],
+        &[("l4_a", 3_000), ("l4_a", 6_000), ("l4_a", 9_000), ("l4_a", 11_000), ("l4_a", 14_500)],
+    ];
+    for (kind, member) in kinds {
+        for history in histories {
+            let mut last = with_list("a", "blocked4_addresses_always", 0);
+            last.sets.insert("l4_long".to_owned(), Set::new(kind, (0..30_000).map(member).collect()));
+
+            let mut rulesets = vec![last.clone()];
+            for (name, size) in history {
+                last.sets.insert((*name).to_owned(), Set::new(kind, (0..*size).map(member).collect()));
+                rulesets.push(last.clone());
+            }
+
+            let directory = tempfile::tempdir().unwrap();
+            let (script, _) = save_all(directory.path(), rulesets);
+
+            let first_step = script.lines().filter(|line| !line.contains(" # step "));
+            let members = first_step.map(|line| line.matches(", ").count()).sum::<usize>();
+            assert!(members <= 14_000, "{kind:?}, {history:?}: {members}");
+        }
+    }
+}
+
+#[test]
 fn damage_in_appended_rules_loses_at_most_the_last_change() {
     let directory = tempfile::tempdir().unwrap();
     let chains = ["first", "second", "third", "fourth"];
