@@ -162,7 +162,7 @@ impl Sets {
     pub(super) fn group_of(&self, classes: &Ranges) -> Group {
         with_nets(Group::default(), |family| {
             let is_wanted = |class: usize| classes.has(self.first_class(family) + class as u128);
-            Ranges::new(self.classes.get(family).ranges(is_wanted).take(NETS_MAX + 1))
+            beginning(self.classes.get(family).ranges(is_wanted))
         })
     }
 
@@ -208,6 +208,22 @@ impl Samples {
             .find_map(|(first, last)| self.0.range(first..=last).next())
             .map(|(_, address)| *address)
     }
+}
+
+/// The beginning of some ascending ranges: one more than a group can list, so that [`with_nets`] notices that there are more. Ranges that
+/// touch count as one, because they become one.
+fn beginning(ranges: impl Iterator<Item = (u128, u128)>) -> Ranges {
+    let mut merged: Vec<(u128, u128)> = Vec::new();
+
+    for (first, last) in ranges {
+        let is_full = merged.len() > NETS_MAX;
+        match merged.last_mut() {
+            Some((_, end)) if end.checked_add(1) == Some(first) => *end = last,
+            _ if is_full => break,
+            _ => merged.push((first, last)),
+        }
+    }
+    Ranges::new(merged)
 }
 
 /// Adds the networks of these ranges to a group, up to the limit.

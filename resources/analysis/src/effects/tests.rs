@@ -58,6 +58,23 @@ fn deleted_set_opens_what_a_rule_has_denied_with_it() {
     );
 }
 
+/// The exceptions in each warning are of two classes that touch, so their first ranges merge into fewer networks than a group can list.
+#[test]
+fn warning_about_a_long_list_does_not_pass_its_beginning_off_as_the_whole() {
+    let list = |first: u32| {
+        let nets = Vec::from_iter(
+            (0..600).map(|number| format!("{first}.{}.{}.0/24", number / 100, number % 100 * 2)),
+        );
+        format!("GlobalNetworkSet | name: guests, labels: {{who: guest}} | nets: [{}]", nets.join(","))
+    };
+    let stored = format!("{}\n{DATABASE}\n{}", STORED.rsplit_once('\n').expect("lines").0, list(21));
+
+    let warnings = warnings_for(&stored, &list(22), &[]);
+
+    assert_eq!(warnings.len(), 2, "{warnings:?}");
+    assert!(warnings.iter().all(|warning| warning.contains(" and many more")), "{warnings:?}");
+}
+
 #[test]
 fn new_set_with_a_label_of_a_rule_is_a_side_effect() {
     let set = "GlobalNetworkSet | name: more, labels: {who: guest} | nets: [198.51.100.0/24]";
