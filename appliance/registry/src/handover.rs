@@ -239,7 +239,6 @@ fn finish_if_applied(cluster: &ClusterHandle, registry: &Registry) -> Result<(),
 
 /// Reads the saved objects, without what has expired since the join.
 fn read_pending(data_dir: &Path, registry: &Registry) -> Result<Pending<AnyResource>, ApiError> {
-    // With its lists, the file is too large for `files::read_json`.
     let path = data_dir.join(layout::HANDOVER);
     let saved = fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice::<Pending<Value>>(&bytes)?));
     let saved = saved.map_err(files::cannot("read", &path)).map_err(Status::internal)?;

@@ -108,7 +108,8 @@ impl Source for StoreSource<'_> {
 
     fn decoded(&self, kind: Kind) -> Option<Vec<&AnyResource>> {
         let prepared = self.prepared.as_ref()?;
-        // The prepared policy has the objects of these kinds as they are stored, and no others.
+        // The prepared policy has exactly the stored objects of these kinds. Its endpoints also have the reported addresses in `expectedIPs`,
+        // so a plan must not write them back.
         let is_of_hosts = matches!(kind, Kind::Node | Kind::HostEndpoint | Kind::FelixConfiguration);
         let is_usable = is_of_hosts && prepared.has_current(self.reader, kind);
 

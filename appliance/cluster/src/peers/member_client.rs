@@ -37,6 +37,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Upper limit for a response, which may contain the certificates and addresses of all members.
 const RESPONSE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
+/// The same for a forwarded request, whose response can have the answers of all hosts to a question.
+const FORWARDED_RESPONSE_BYTES_MAX: usize = 64 * 1024 * 1024;
+
 /// Upper limit for the reason that is shown from an error response.
 const REASON_CHARS_MAX: usize = 1_000;
 
@@ -184,7 +187,9 @@ pub(crate) async fn forward<T: DeserializeOwned>(
     path: &str,
     body: Vec<u8>,
 ) -> Result<T, RequestError> {
-    send(server, tls, Request::post(path).header(FORWARDED, "true"), body).await
+    let request = Request::post(path).header(FORWARDED, "true");
+
+    send_with_limit(server, tls, request, body, FORWARDED_RESPONSE_BYTES_MAX).await
 }
 
 /// Sends a request and decodes the JSON of a successful response.

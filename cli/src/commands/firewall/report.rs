@@ -17,6 +17,9 @@ use crate::exit::{CommandError, ExitStatus};
 use crate::output::report;
 use crate::{facts, fleet, views};
 
+/// Upper limit for the hosts of one request, because the node holds the answers of all of them in memory.
+const HOSTS_AT_ONCE_MAX: usize = 500;
+
 pub(crate) async fn run(args: &Report, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
     let names = fleet::resolve(&client, &args.hosts).await?;
@@ -79,7 +82,7 @@ impl Audit {
 
     /// Sends one request, and returns the hosts that the response describes fully.
     async fn next_hosts(&mut self, client: &Client) -> Result<Vec<HostExposure>, CommandError> {
-        let count = if self.is_old_node { 1 } else { self.at_once };
+        let count = if self.is_old_node { 1 } else { self.at_once.min(HOSTS_AT_ONCE_MAX) };
         let hosts = BTreeSet::from_iter(self.remaining.iter().take(count).cloned());
         let flags = ExposureFlags { full: hosts.len() > 1, ..ExposureFlags::default() };
 
