@@ -149,11 +149,14 @@ impl Api {
             }
             Target::Impact => {
                 queries::authorise(call)?;
-                Box::pin(impact::impact(self, call, &body::read(body).await?)).await
+                // A preview has the objects of a command, so it can be as large as one.
+                let body = body::read_up_to(body, commands::body_bytes_max(call)).await?;
+                Box::pin(impact::impact(self, call, &body)).await
             }
             Target::Exposure => {
                 queries::authorise(call)?;
-                Box::pin(exposure::exposure(self, call, &body::read(body).await?)).await
+                let body = body::read_up_to(body, commands::body_bytes_max(call)).await?;
+                Box::pin(exposure::exposure(self, call, &body)).await
             }
             Target::Traffic => {
                 traffic::authorise(self, call)?;

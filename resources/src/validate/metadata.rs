@@ -5,7 +5,7 @@ use crate::labels::Labels;
 use crate::validate::{Checker, name};
 
 /// Maximum size of all annotations of an object, with their keys.
-const ANNOTATIONS_BYTES_MAX: usize = 262_144;
+pub const ANNOTATIONS_BYTES_MAX: usize = 262_144;
 
 /// Checks the labels of an object, or those that a profile gives to endpoints.
 pub(crate) fn check_labels(checker: &mut Checker, path: &str, labels: &Labels) {

@@ -11,6 +11,7 @@ use std::{collections::BTreeSet, net::IpAddr, str::FromStr};
 
 use serde_json::Value;
 
+pub use self::metadata::ANNOTATIONS_BYTES_MAX;
 use crate::{
     field_error::{Cause, FieldErrors, ValueError},
     rule::{cidr::parse_net, protocol::Protocol},

@@ -6,6 +6,7 @@ use appliance_tests::manual::limits::constants;
 use appliance_tests::manual::limits::table::{Input, Limit, SECTIONS};
 use appliance_tests::netns::Lan;
 use appliance_tests::node::Node;
+use serde_json::json;
 
 #[test]
 fn input_just_past_each_limit_is_refused_with_the_limit_the_size_and_advice() {
@@ -39,4 +40,23 @@ fn input_just_past_each_limit_is_refused_with_the_limit_the_size_and_advice() {
     }
     assert_eq!(stored(), before);
     node.assert_running();
+}
+
+/// `ctl` sends the objects of an import back for the preview, so a command that the node accepts must not fail there.
+#[test]
+fn preview_can_be_larger_than_an_ordinary_request() {
+    let lan = Lan::new();
+    let mut node = Node::prepare(&lan.host(2), "h1", &["--no-enforce"]);
+    node.run();
+    let set = |number| {
+        let metadata = json!({"name": format!("s{number}"), "annotations": {"a": "x".repeat(250_000)}});
+        json!({"apiVersion": "projectcalico.org/v3", "kind": "GlobalNetworkSet", "metadata": metadata})
+    };
+    let request = json!({"spec": {"objects": Vec::from_iter((0..36).map(set))}});
+
+    for query in ["exposures", "impacts"] {
+        let response = node.api().ask("POST", &format!("/apis/appliance/v1/{query}"), Some(&request));
+        let response = response.expect("a response");
+        assert_eq!(response.status, 201, "{query}: {}", response.body["message"]);
+    }
 }

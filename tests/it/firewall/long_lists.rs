@@ -166,3 +166,18 @@ fn member_that_is_deleted_from_a_long_list_returns() {
         assert_has(&drift, &["set blocked4_nets_always was changed"]);
     }
 }
+
+#[test]
+fn dry_run_says_that_a_change_is_too_large_for_its_trial() {
+    let testbed = Testbed::new();
+    protect(&testbed);
+    let before = testbed.node.revision();
+    let ports = Vec::from_iter((0..301).map(|number| format!("{}/tcp", 10_000 + 2 * number)));
+    change(&testbed.node, &format!("allow {}", ports.join(" ")));
+
+    let dry_run = ctl(&testbed.node, &format!("rollback {before} --dry-run"));
+
+    assert_has(&dry_run.err, &["has 301 rules and other objects", "only 300. So it needs --now"]);
+    assert_eq!(dry_run.code, 0);
+    change(&testbed.node, &format!("rollback {before} --now"));
+}

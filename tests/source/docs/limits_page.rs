@@ -18,6 +18,9 @@ feature level 7, a write can have 1.5 MiB: after compression in a transaction, a
 
 One rule with all of its limits at once needs less than 400 MB for the node and nft. Each port of a command is a rule of its own, so a command
 with thousands of ports, or with many ports for thousands of clients, can need more. Ranges and lists avoid that.
+
+At the largest limits, the node needs up to 900 MB. `ctl` can need more for a large file: up to 100 times the size of manifests with policies, and
+40 times that of a file for `import`. An import that expands to 100,000 different rules also needs about 1 GB.
 ";
 
 /// The reference page.

@@ -119,7 +119,7 @@ fn free_timer(objects: &LocalObjects) -> Result<u16, ApiError> {
     let free = (1..=LOCAL_OBJECTS_MAX).find(|timer| objects.values().all(|local| local.timer != *timer));
     let full = || {
         format!(
-            "a host has at most {LOCAL_OBJECTS_MAX} local rules and blocks; use ranges, or take some back with --remove"
+            "a host has at most {LOCAL_OBJECTS_MAX} local rules and blocks, and the tier of the rules counts as one; use ranges, or take some back with --remove"
         )
     };
     free.ok_or_else(|| Status::bad_request(full()).into())

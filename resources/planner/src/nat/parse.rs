@@ -25,8 +25,8 @@ use crate::ports::Ports;
 /// its ports gets a forward of its own.
 const SHIFTED_PORTS_MAX: usize = 256;
 
-/// Upper limit for the forwards of one command. One write cannot have conditions for more objects.
-const FORWARDS_MAX: usize = 30_000;
+/// Upper limit for the forwards of one command.
+const FORWARDS_MAX: usize = 10_000;
 
 const TARGET_FORMS: &str = "write an address and a port such as 10.0.0.5:80 or [fd00::5]:80, only an address to keep the port, or \
     :8080 for another port of the same host";

@@ -7,6 +7,7 @@ use appliance_resources::command::WarningReason;
 use appliance_resources::command_result::{ResultAction, ResultLine};
 use appliance_resources::expiry::Time;
 use appliance_resources::protection::{COMMAND, COMMENT};
+use appliance_resources::validate::ANNOTATIONS_BYTES_MAX;
 use appliance_resources::{Action, AnyResource, GlobalNetworkPolicy, Message, ObjectMeta};
 
 use super::id::{Ends, RuleId, policy_name};
@@ -199,6 +200,13 @@ pub(crate) fn policy(
     stored: Option<&AnyResource>,
 ) -> Result<AnyResource, String> {
     let command = id.command();
+    if command.len() > ANNOTATIONS_BYTES_MAX && stored.is_none() {
+        let bytes = command.len();
+        return Err(format!(
+            "the rule has {bytes} bytes with its addresses, and the limit is {ANNOTATIONS_BYTES_MAX}; put the addresses into a list"
+        ));
+    }
+
     let mut metadata = metadata(&policy_name(&command), stored);
     metadata.annotations.insert(COMMAND.to_owned(), command);
     set_comment(&mut metadata, comment);

@@ -126,9 +126,12 @@ const PROTECTION: &[Limit] = &[
     limit("that period", "resources/src/rule/options.rs PERIOD_MAX", Seconds, "choose a shorter one"),
     limit("addresses that a limit counts at once, for each IP version", "dataplane/src/nft/ruleset.rs SOURCES_MAX", Count, "further addresses are not limited, and the host reports the gap `FullLimit`"),
     limit("queue of `block --queue` on one host", "cli/src/ban_queue/file.rs QUEUE_BYTES_MAX", Bytes, "start the node, or restore the quorum"),
-    limit("hosts, ports, clients or single blocks in one command", "resources/planner/src/request/values.rs ITEMS_MAX", Count, "use several commands, or a list"),
-    limit("ports times clients times servers in one command", "resources/planner/src/rule/mod.rs COMBINATIONS_MAX", Count, "use a list, or ranges"),
-    limit("body of a Command", "appliance/server/src/commands/mod.rs BODY_BYTES_MAX", Bytes, "divide the list"),
+    limit("ports, addresses or single blocks in one command; as clients, 8,192 hosts can be named", "resources/planner/src/request/values.rs ITEMS_MAX", Count, "use several commands, or a list"),
+    limit("characters of the selector for the hosts that enforce a rule or a forward; that is about 30 names", "resources/src/validate/mod.rs SELECTOR_CHARACTERS_MAX", Count, "give the objects a common label"),
+    limit("text of one rule; that is about 5,500 full IPv6 addresses", "resources/src/validate/metadata.rs ANNOTATIONS_BYTES_MAX", Bytes, "put the addresses into a list")
+        .past(|bytes| allow_from(bytes / 47 + 1)),
+    limit("ports times clients times servers in one command; with full IPv6 addresses, about 650,000 fit into one write", "resources/planner/src/rule/mod.rs COMBINATIONS_MAX", Count, "use a list, or ranges"),
+    limit("body of a Command, or of its preview", "appliance/server/src/commands/mod.rs BODY_BYTES_MAX", Bytes, "divide the list"),
     limit("rules file", "cli/src/commands/firewall/rules_file/parse.rs FILE_BYTES_MAX", Bytes, "put addresses into lists"),
     limit("rules and blocks in a rules file", "resources/planner/src/rules_file/file.rs ENTRIES_MAX", Count, "use lists, labels or ranges"),
     limit("new lines that `sync` compares with the other rules", "resources/planner/src/rules_file/sync.rs COMPARED_MAX", Count, "`status` marks rules without an effect"),
@@ -143,7 +146,9 @@ const PROTECTION: &[Limit] = &[
     limit("file at a URL, also when it is unpacked", "appliance/lists/src/download.rs FILE_BYTES_MAX", Bytes, "divide it, or use `-f`"),
     limit("redirects of a URL", "appliance/lists/src/download.rs REDIRECTS_MAX", Count, "set the final URL"),
     limit("download of all files of a list", "appliance/lists/src/refresh.rs DOWNLOAD_TIMEOUT", Seconds, "use gzip, or several lists"),
-    limit("networks in `--from` of a NAT rule", "resources/src/kinds/nat_policy.rs NAT_SOURCES_MAX", Count, "use wider networks"),
+    limit("addresses in `--except` of a `deny`", "resources/src/rule/mod.rs NETS_MAX", Count, "use a label or a list"),
+    limit("hosts, labels and lists in `--except` of a `deny`", "resources/planner/src/peers.rs SELECTORS_MAX", Count, "use a label, or join the lists"),
+    limit("networks in `--from` or `--except` of a NAT rule", "resources/src/kinds/nat_policy.rs NAT_SOURCES_MAX", Count, "use wider networks"),
     limit("ports of a forwarded range that moves to other ports", "resources/planner/src/nat/parse.rs SHIFTED_PORTS_MAX", Count, "keep the ports, or divide the range"),
     limit("forwards of one command; each moved port is one", "resources/planner/src/nat/parse.rs FORWARDS_MAX", Count, "keep the ports, or use several commands"),
     limit("NAT rules that `import` converts", "resources/importer/src/translate/nat/mod.rs RULES_MAX", Count, "all are saved to a file"),
@@ -181,8 +186,8 @@ const REQUESTS: &[Limit] = &[
         .past(|count| Input::Api("POST", TRANSACTIONS, JSON, vec![0; count].into())),
     limit("objects in a transaction (`--atomic`)", "storage/src/apply/limits.rs BULK_OPS_MAX", Count, "write fewer at once")
         .past(|count| Input::Api("POST", TRANSACTIONS, JSON, json!({"operations": vec![json!({}); count]}))),
-    limit("rules and other objects that one command adds, changes, removes or depends on; a protected host counts as three", "appliance/registry/src/write/proposal.rs OBJECTS_MAX", Count, "make it in several steps"),
-    limit("size of the objects in a transaction or a list", "storage/src/apply/limits.rs UPLOAD_BYTES_MAX", Bytes, "write fewer at once"),
+    limit("rules and other objects that one command adds, changes, removes or depends on; a protected host counts as three", "storage/src/apply/limits.rs WRITE_OPS_MAX", Count, "make it in several steps"),
+    limit("size of the objects that one command writes", "storage/src/apply/limits.rs UPLOAD_BYTES_MAX", Bytes, "write fewer at once"),
     limit("unfinished uploads of large writes, after compression", "appliance/registry/src/upload.rs STORED_BYTES_MAX", Bytes, "try again later"),
     limit("age of an unfinished upload", "appliance/registry/src/upload.rs ABANDONED_AFTER", Seconds, "it is deleted"),
     limit("operations in a JSON patch", "resources/src/patch.rs OPERATIONS_MAX", Count, "send several patches")
@@ -206,7 +211,7 @@ const CALCULATIONS: &[Limit] = &[
     limit("ports, and networks, in a case", "resources/src/kinds/policy_test.rs ITEMS_MAX", Count, "move the others to a second case")
         .past(|count| policy_test(vec![case(count)])),
     limit("connections in a case", "resources/analysis/src/policy_tests/case.rs CASE_CONNECTIONS_MAX", Count, "choose fewer clients or servers"),
-    limit("connections in all PolicyTests", "resources/analysis/src/policy_tests/mod.rs CONNECTIONS_MAX", Count, "choose fewer clients, servers or ports, or run large tests with `appliance ctl test -f`"),
+    limit("connections in all PolicyTests; on a slow machine, the time for tests ends earlier", "resources/analysis/src/policy_tests/mod.rs CONNECTIONS_MAX", Count, "choose fewer clients, servers or ports, or run large tests with `appliance ctl test -f`"),
     limit("connections of PolicyTests that one change concerns", "resources/analysis/src/policy_tests/mod.rs COMPARED_MAX", Count, "the same, or `--skip-tests`"),
     limit("time for the tests of a write, an impact or a trace", "appliance/registry/src/parallel.rs CALCULATION_TIME_MAX", Seconds, "make the change or the PolicyTests smaller"),
     limit("size of a change whose impact on open connections is shown", "appliance/agent/src/questions/ask_nodes.rs QUESTION_BYTES_MAX", Bytes, "the impact names the hosts that were not asked"),
@@ -257,10 +262,10 @@ const CLUSTER: &[Limit] = &[
     limit("files that it includes", "resources/importer/src/read/nft_script.rs INCLUDES_MAX", Count, "import the live rules"),
     limit("levels of its includes", "resources/importer/src/read/nft_script.rs INCLUDE_DEPTH_MAX", Count, "nft has the same limit"),
     limit("levels of its jumps", "resources/importer/src/translate/walk.rs JUMPS_MAX", Count, "remove the loop"),
-    limit("rules that its jumps and tables expand to", "resources/importer/src/translate/host.rs EXPANDED_MAX", Count, "use sets"),
+    limit("rules that its jumps and tables expand to, before equal ones are merged", "resources/importer/src/translate/host.rs EXPANDED_MAX", Count, "use sets"),
     limit("characters of a `--comment`", "resources/src/protection/mod.rs COMMENT_MAX", Count, "an import shortens it"),
     limit("duration of a rule with `--local`", "resources/planner/src/local.rs LOCAL_SECONDS_MAX", Seconds, "repeat the command later"),
-    limit("local rules and blocks of a host", "appliance/registry/src/local_rules.rs LOCAL_OBJECTS_MAX", Count, "use ranges"),
+    limit("local rules and blocks of a host; the tier of the rules counts as one", "appliance/registry/src/local_rules.rs LOCAL_OBJECTS_MAX", Count, "use ranges"),
     limit("duration of `appliance disarm`", "appliance/src/disarm/args.rs DURATION_MAX", Seconds, "choose a shorter one"),
     limit("names of policies in the report of a node", "dataplane/src/policy/desired_report.rs REPORTED_POLICIES_MAX", Count, "further endpoints have only the number of their policies"),
     limit("parts of long lists on a host", "dataplane/src/rule_renderer/index.rs PARTS_MAX", Count, "a packet meets all rules of further lists"),
@@ -330,4 +335,14 @@ fn policy_test(cases: Vec<Value>) -> Input {
 fn trial(objects: Vec<Value>) -> Input {
     let trial = json!({"metadata": {"name": "t"}, "spec": {"duration": "60s", "put": objects}});
     Input::Api("POST", "/apis/appliance/v1/trials", JSON, trial)
+}
+
+/// `allow` for so many clients, each of which has 47 bytes in the text of the rule.
+fn allow_from(clients: usize) -> Input {
+    let client = |number| format!("--from=2a01:4f8f:1002:f82e:fba6:31c7:b85c:{:x}", 0x1000 + 2 * number);
+
+    Input::Ctl(
+        ["allow", "443/tcp"].map(str::to_owned).into_iter().chain((0..clients).map(client)).collect(),
+        String::new(),
+    )
 }
