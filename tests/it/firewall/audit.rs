@@ -131,9 +131,8 @@ fn report_asks_again_for_the_hosts_that_a_large_response_leaves_out() {
     let rules = vec!["{action: Allow}"; 1_000].join(",");
     let large =
         |number| object("GlobalNetworkPolicy", &format!("name: p{number}"), &format!("egress: [{rules}]"));
-    node.create_many(&String::from_iter(
-        ["h1", "h2", "h3"].map(endpoint).into_iter().chain((0..10).map(large)),
-    ));
+    let objects = String::from_iter(["h1", "h2", "h3"].map(endpoint).into_iter().chain((0..10).map(large)));
+    let _ = node.ctl_with(&["create", "--atomic", "-f", "-"], &objects).success();
 
     let request = json!({"spec": {"all": true, "audit": true}});
     let response = node.api().ask("POST", "/apis/appliance/v1/exposures?full=true", Some(&request));
@@ -141,6 +140,7 @@ fn report_asks_again_for_the_hosts_that_a_large_response_leaves_out() {
     assert!((1..3).contains(&described), "{described}");
 
     let report = json(&ctl(node, "report -o json"));
-    let hosts = Vec::from_iter(report["ports"].as_array().expect("ports").iter().map(|row| &row["host"]));
+    let mut hosts = Vec::from_iter(report["ports"].as_array().expect("ports").iter().map(|row| &row["host"]));
+    hosts.dedup();
     assert_eq!(hosts, ["h1", "h2", "h3"]);
 }

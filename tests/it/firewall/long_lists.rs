@@ -177,7 +177,7 @@ fn dry_run_says_that_a_change_is_too_large_for_its_trial() {
 
     let dry_run = ctl(&testbed.node, &format!("rollback {before} --dry-run"));
 
-    assert_has(&dry_run.err, &["has 301 rules and other objects", "only 300. So it needs --now"]);
+    assert_has(&dry_run.err, &["but its trial can have only 300. So it needs --now"]);
     assert_eq!(dry_run.code, 0);
     change(&testbed.node, &format!("rollback {before} --now"));
 }

@@ -58,18 +58,18 @@ fn deleted_set_opens_what_a_rule_has_denied_with_it() {
     );
 }
 
-/// The exceptions in each warning are of two classes that touch, so their first ranges merge into fewer networks than a group can list.
+/// The unchanged addresses are of classes that touch, so their first ranges merge into fewer networks than a group can list.
 #[test]
 fn warning_about_a_long_list_does_not_pass_its_beginning_off_as_the_whole() {
-    let list = |first: u32| {
-        let nets = Vec::from_iter(
-            (0..600).map(|number| format!("{first}.{}.{}.0/24", number / 100, number % 100 * 2)),
-        );
-        format!("GlobalNetworkSet | name: guests, labels: {{who: guest}} | nets: [{}]", nets.join(","))
+    let list = |name: &str, first: u32| {
+        let net = |number: u32| format!("{first}.{}.{}.0/24", number / 128, number % 128 * 2);
+        let nets = Vec::from_iter((0..600).map(net)).join(",");
+        format!("GlobalNetworkSet | name: {name}, labels: {{who: friend}} | nets: [{nets}]")
     };
-    let stored = format!("{}\n{DATABASE}\n{}", STORED.rsplit_once('\n').expect("lines").0, list(21));
+    let policy = DATABASE.replace("{selector: who == 'guest'}", "{notSelector: who == 'friend'}");
+    let stored = format!("{STORED}\n{policy}\n{}", list("old", 21));
 
-    let warnings = warnings_for(&stored, &list(22), &[]);
+    let warnings = warnings_for(&stored, &list("new", 22), &["old"]);
 
     assert_eq!(warnings.len(), 2, "{warnings:?}");
     assert!(warnings.iter().all(|warning| warning.contains(" and many more")), "{warnings:?}");

@@ -128,8 +128,8 @@ const PROTECTION: &[Limit] = &[
     limit("queue of `block --queue` on one host", "cli/src/ban_queue/file.rs QUEUE_BYTES_MAX", Bytes, "start the node, or restore the quorum"),
     limit("ports, addresses or single blocks in one command; as clients, 8,192 hosts can be named", "resources/planner/src/request/values.rs ITEMS_MAX", Count, "use several commands, or a list"),
     limit("characters of the selector for the hosts that enforce a rule or a forward; that is about 30 names", "resources/src/validate/mod.rs SELECTOR_CHARACTERS_MAX", Count, "give the objects a common label"),
-    limit("text of one rule; that is about 5,500 full IPv6 addresses", "resources/src/validate/metadata.rs ANNOTATIONS_BYTES_MAX", Bytes, "put the addresses into a list")
-        .past(|bytes| allow_from(bytes / 47 + 1)),
+    limit("text of one rule; that is about 6,500 full IPv6 addresses", "resources/src/validate/metadata.rs ANNOTATIONS_BYTES_MAX", Bytes, "put the addresses into a list")
+        .past(|bytes| allow_from(bytes / 40 + 1)),
     limit("ports times clients times servers in one command; with full IPv6 addresses, about 650,000 fit into one write", "resources/planner/src/rule/mod.rs COMBINATIONS_MAX", Count, "use a list, or ranges"),
     limit("body of a Command, or of its preview", "appliance/server/src/commands/mod.rs BODY_BYTES_MAX", Bytes, "divide the list"),
     limit("rules file", "cli/src/commands/firewall/rules_file/parse.rs FILE_BYTES_MAX", Bytes, "put addresses into lists"),
@@ -337,7 +337,7 @@ fn trial(objects: Vec<Value>) -> Input {
     Input::Api("POST", "/apis/appliance/v1/trials", JSON, trial)
 }
 
-/// `allow` for so many clients, each of which has 47 bytes in the text of the rule.
+/// `allow` for so many clients, each of which has 40 bytes in the text of the rule.
 fn allow_from(clients: usize) -> Input {
     let client = |number| format!("--from=2a01:4f8f:1002:f82e:fba6:31c7:b85c:{:x}", 0x1000 + 2 * number);
 
