@@ -206,8 +206,8 @@ fn lists_that_arrive_after_a_save_are_not_loaded_together_with_the_rules() {
     let address = |number| Element::address(Ipv4Addr::from_bits(number).into());
     let net =
         |number: u32| Element::Net(format!("11.{}.{}.0/24", number / 128, number % 128 * 2).parse().unwrap());
-    let kinds: [(_, fn(u32) -> Element); 2] =
-        [(SetKind::Addresses(Family::V4), address), (SetKind::Nets(Family::V4), net)];
+    let members: [fn(u32) -> Element; 2] = [address, net];
+    let kinds = [SetKind::Addresses(Family::V4), SetKind::Nets(Family::V4)];
 
     // The names and sizes of the lists after each change: one new list, several short ones, and one that grows.
     let histories: [&[(&str, u32)]; 3] = [
@@ -222,7 +222,7 @@ fn lists_that_arrive_after_a_save_are_not_loaded_together_with_the_rules() {
         ],
         &[("l4_a", 3_000), ("l4_a", 6_000), ("l4_a", 9_000), ("l4_a", 11_000), ("l4_a", 14_500)],
     ];
-    for (kind, member) in kinds {
+    for (kind, member) in kinds.into_iter().zip(members) {
         for history in histories {
             let mut last = with_list("a", "blocked4_addresses_always", 0);
             last.sets.insert("l4_long".to_owned(), Set::new(kind, (0..30_000).map(member).collect()));
