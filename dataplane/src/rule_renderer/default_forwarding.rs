@@ -40,11 +40,12 @@ fn only_guests(table: &TableBuilder<'_>, host: &Protected) -> Vec<Rule> {
     let mut rules = vec![published(table)];
     rules.extend(host.guests.iter().map(|name| Rule::new(FROM_GUEST, vec![from(name), Expr::accept()])));
 
-    // The stage `workload-ingress` denies what the policy of the workload does not allow.
+    // The stages `workload-egress` and `workload-ingress` deny what the policy of a workload does not allow.
     if table.closes_unknown_workloads() {
-        let prefixes = table.structure.settings.workload_prefixes.iter();
-        let to_workload = |prefix| vec![to(&format!("{prefix}*")), Expr::accept()];
-        rules.extend(prefixes.map(|prefix| Rule::new(Purpose::OtherStage, to_workload(prefix))));
+        for prefix in &table.structure.settings.workload_prefixes {
+            let sides = [from, to].map(|side| side(&format!("{prefix}*")));
+            rules.extend(sides.map(|side| Rule::new(Purpose::OtherStage, vec![side, Expr::accept()])));
+        }
     }
 
     // A connection that another program has translated is not between two machines of the bridge, although it may leave where it arrived.

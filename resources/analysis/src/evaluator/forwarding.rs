@@ -106,7 +106,7 @@ impl Evaluator {
 
         match scope.forwarding {
             Forwarding::Open => true,
-            Forwarding::Guests => self.has_only_guests(scope, interface),
+            Forwarding::Guests => self.has_only_guests(scope, interface) || self.has_workload_stage(interface),
             Forwarding::Closed => false,
         }
     }
@@ -122,7 +122,7 @@ impl Evaluator {
         self.settings.is_workload(interface)
     }
 
-    /// Whether the policies of workloads decide about the packets that leave at this interface.
+    /// Whether the policies of workloads decide about the packets at this interface.
     pub(super) fn has_workload_stage(&self, interface: &str) -> bool {
         self.interfaces.closes_unknown_workloads && self.is_for_workloads(interface)
     }
