@@ -39,6 +39,9 @@ const JUMP: i32 = -3;
 const GOTO: i32 = -4;
 const RETURN: i32 = -5;
 
+/// Upper limit for the listings of one set while the kernel resizes it.
+const RESIZE_ATTEMPTS: usize = 10;
+
 /// A boundary in an interval set: an address, and whether a member begins there. Otherwise a member has ended just before it.
 type Edge = (IpAddr, bool);
 
@@ -149,7 +152,19 @@ impl Netlink {
             }
             member(set.kind, key(element)?)
         };
-        Ok(self.parsed(table, name, limit, parse)?.and_then(|members| Some(Elements::from_iter(members))))
+
+        // While the kernel resizes a hash set in the background, its listing repeats some members and omits others.
+        for _ in 0..RESIZE_ATTEMPTS {
+            let mut count = 0;
+            let listed = self.parsed(table, name, limit, parse)?.and_then(|members| {
+                count = members.len();
+                Some(Elements::from_iter(members))
+            });
+            if !matches!(&listed, Listed::All(members) if members.len() < count) {
+                return Ok(listed);
+            }
+        }
+        Err(io::Error::other(format!("the kernel keeps resizing the set {name}")))
     }
 
     /// The parsed elements of a set or map. It is unreadable if `parse` fails for one of them.
