@@ -106,7 +106,9 @@ impl Evaluator {
 
         match scope.forwarding {
             Forwarding::Open => true,
-            Forwarding::Guests => self.has_only_guests(scope, interface) || self.has_workload_stage(interface),
+            Forwarding::Guests => {
+                self.has_only_guests(scope, interface) || self.has_workload_stage(interface)
+            }
             Forwarding::Closed => false,
         }
     }

@@ -290,9 +290,9 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
                 rule: Some(RuleResult { index, action, options: rule.options, mismatch }),
             });
             if mismatch.is_none() && action != Action::Log {
-                // The stage for published ports has already applied the limit of such a rule.
+                // In the later stages, the one for published ports has already applied the limit of such a rule.
                 let was_counted = rule.is_before_nat
-                    && self.stage != Stage::Published
+                    && !matches!(self.stage, Stage::UntrackedIngress | Stage::PreDnat | Stage::Published)
                     && self.evaluator.was_published(self.packet);
                 self.is_limited = rule.options.limit.is_some() && !was_counted;
                 return Some(action);
