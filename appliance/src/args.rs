@@ -48,15 +48,31 @@ pub(crate) enum Command {
     /// Manage the firewall and the cluster
     Ctl(Box<appliance_cli::Args>),
     /// Open this host for some minutes, although it is protected; also if the node does not run
-    Disarm(DisarmArgs),
+    Disarm(WithJson<DisarmArgs>),
     /// Close this host again after `disarm`
-    Arm(ArmArgs),
+    Arm(WithJson<ArmArgs>),
     /// Install this program with its systemd units, manual and configuration file, and start the node
-    Install(InstallArgs),
+    Install(WithJson<InstallArgs>),
     /// Delete the data of this node, for another join or for a disk image; unlike `ufw reset`, the host keeps its last rules
-    Reset(ResetArgs),
+    Reset(WithJson<ResetArgs>),
     /// Print version, commit, target, and the versions of the kernel and nft
-    Version,
+    Version(JsonFlag),
+}
+
+/// The arguments of a command for this host.
+#[derive(Debug, clap::Args)]
+pub(crate) struct WithJson<T: clap::Args> {
+    #[command(flatten)]
+    pub(crate) args: T,
+    #[command(flatten)]
+    pub(crate) flag: JsonFlag,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct JsonFlag {
+    /// Print the result as one JSON object, and ask no question
+    #[arg(long)]
+    pub(crate) json: bool,
 }
 
 impl Args {
@@ -111,9 +127,9 @@ fn as_ctl(mut line: Vec<OsString>) -> Vec<OsString> {
 /// Whether these arguments are a command of `ctl` that was typed without that word, such as `appliance allow 443/tcp`.
 fn needs_ctl(arguments: &[&str]) -> bool {
     match arguments {
-        [] | ["help"] | ["version"] | ["version", "-h" | "--help"] => false,
+        [] | ["help"] | ["version"] | ["version", "-h" | "--help" | "--json"] => false,
         ["help", topic, ..] => *topic == CTL || !Command::has_subcommand(topic),
-        // Only the `version` of `ctl` has flags.
+        // Only the `version` of `ctl` has further flags.
         ["version", ..] => true,
         [word, ..] => !Command::has_subcommand(word) && appliance_cli::is_command(word),
     }

@@ -17,11 +17,12 @@ mod setup;
 mod terminal;
 mod version;
 
-use std::io::{Write, stdout};
 use std::process::ExitCode;
 
-use args::{Args, Command};
+use args::{Args, Command, JsonFlag, WithJson};
 use node::running_node::Ending;
+use serde_json::Value;
+use terminal::{CommandError, Terminal};
 
 fn main() -> ExitCode {
     let args = match Args::from_command_line() {
@@ -37,21 +38,23 @@ fn main() -> ExitCode {
             }
         }
         Command::Ctl(ctl) => appliance_cli::run(*ctl, version::COMMIT, offline::FUNCTIONS),
-        Command::Disarm(args) => exit_code(disarm::disarm(args)),
-        Command::Arm(args) => exit_code(disarm::arm(args)),
-        Command::Install(args) => {
-            exit_code(setup::install::run(args, <Args as clap::CommandFactory>::command()))
-        }
-        Command::Reset(args) => exit_code(setup::reset::run(args)),
-        // Standard output may be closed, for example by `head`.
-        Command::Version => match writeln!(stdout(), "{}", version::report("nft".as_ref())) {
-            Ok(()) | Err(_) => ExitCode::SUCCESS,
-        },
+        Command::Disarm(WithJson { args, flag }) => run(&flag, |terminal| disarm::disarm(args, terminal)),
+        Command::Arm(WithJson { args, flag }) => run(&flag, |terminal| disarm::arm(args, terminal)),
+        Command::Install(WithJson { args, flag }) => run(&flag, |terminal| {
+            setup::install::run(args, <Args as clap::CommandFactory>::command(), terminal)
+        }),
+        Command::Reset(WithJson { args, flag }) => run(&flag, |terminal| setup::reset::run(args, terminal)),
+        Command::Version(flag) => run(&flag, |terminal| Ok(version::print("nft".as_ref(), terminal))),
     }
 }
 
-fn exit_code(result: Result<(), Box<dyn std::error::Error>>) -> ExitCode {
-    result.map_or_else(|error| fail(error.as_ref()), |()| ExitCode::SUCCESS)
+/// Runs a command for this host, which returns the fields of its JSON.
+fn run(flag: &JsonFlag, command: impl FnOnce(&mut Terminal) -> Result<Value, CommandError>) -> ExitCode {
+    let mut terminal = Terminal::new(flag.json);
+    let result = command(&mut terminal);
+
+    terminal.print_result(&result);
+    result.map_or_else(|error| fail(error.as_ref()), |_| ExitCode::SUCCESS)
 }
 
 fn fail(error: &dyn std::error::Error) -> ExitCode {

@@ -3,6 +3,9 @@
 use std::path::Path;
 
 use appliance_cluster::{VERSION, host};
+use serde_json::{Value, json};
+
+use crate::terminal::Terminal;
 
 /// The commit of the build, or `unknown`.
 pub(crate) const COMMIT: &str = env!("APPLIANCE_BUILD_COMMIT");
@@ -10,14 +13,16 @@ pub(crate) const COMMIT: &str = env!("APPLIANCE_BUILD_COMMIT");
 /// The target triple of the build.
 pub(crate) const TARGET: &str = env!("APPLIANCE_BUILD_TARGET");
 
-/// The output of `appliance version`.
-pub(crate) fn report(nft: &Path) -> String {
+/// Prints the result of `appliance version`, and returns its fields.
+pub(crate) fn print(nft: &Path, terminal: &mut Terminal) -> Value {
     let nft = match appliance_dataplane::probe(nft) {
         Ok(version) => version.to_string(),
         Err(error) => format!("not usable ({error})"),
     };
-    format!(
-        "appliance {VERSION}\ncommit    {COMMIT}\ntarget    {TARGET}\nkernel    {}\nnft       {nft}",
-        host::kernel()
-    )
+    let kernel = host::kernel();
+
+    terminal.print(format!(
+        "appliance {VERSION}\ncommit    {COMMIT}\ntarget    {TARGET}\nkernel    {kernel}\nnft       {nft}"
+    ));
+    json!({"version": VERSION, "commit": COMMIT, "target": TARGET, "kernel": kernel, "nft": nft})
 }

@@ -9,7 +9,7 @@
 //!   question, and have the code 2 for errors: `diff` and `sync --check` (0 no difference, 1 a difference), `trace` (0 allowed, 1 denied) and `test`
 //!   (0 passed, 1 failed). With `--confirm`, 3 means that the change was not confirmed, and 4 that no member answers.
 //!   Only this file chooses exit codes.
-//! * In a pipe, standard output keeps the form of the releases. A terminal gets the views for people, whose words and layout can change.
+//! * `--json` prints one object, whose fields `docs/reference/json.md` lists. A pipe gets the words of the terminal, which can change.
 //! * Results go to standard output. The final error goes to standard error, without a prefix. The `endpoint` commands
 //!   follow the old Python calicoctl and print everything to standard output.
 //! * All manifests are read and parsed before the first request. One invalid document means that nothing is changed.
@@ -26,8 +26,8 @@
 //!            ▼ dispatch
 //!        commands::* ──► manifest (files) ──► write (the gate) ──► client (HTTP) ──► a node
 //!            │
-//!            ▼ Printout
-//!         console ──► views::* for a terminal, output::* for a pipe, or JSON
+//!            ▼
+//!         console ──► views::* in the style of a terminal or a pipe, or JSON
 //! ```
 //!
 //! Objects travel as JSON, not as Rust types. A field that only a newer node knows is therefore shown and written back,
@@ -89,6 +89,7 @@ pub use usage::help::{MAIN as MAIN_HELP, flag_name, full_flag_text};
 use appliance_resources::Message;
 use args::Command;
 use args::rules_file::SyncFile;
+use console::outcome::JsonResult;
 use console::{Console, logging};
 use environment::{Environment, terminal};
 use exit::{CommandError, ExitStatus};
@@ -130,9 +131,7 @@ pub fn usage_error(program: &str, line: &[OsString], error: &clap::Error) -> Exi
 
                     let hint = usage::hint_after_error(&words)
                         .or_else(|| usage::examples_after_error(&words, error));
-                    if console.screen().is_some()
-                        && let Some(hint) = hint
-                    {
+                    if let Some(hint) = hint {
                         console.err(hint.then("\n"));
                     }
                 }
@@ -225,19 +224,15 @@ fn failure_code(command: Option<&str>) -> u8 {
 fn start(args: Args, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     logging::start(args.log_level())?;
     let Some(command) = args.command else {
-        let screen = env.console.screen().unwrap_or(views::screen::Screen::PLAIN);
-        env.console.show(help::render(screen, &[], Length::Full));
+        env.console.show(help::render(env.console.screen(), &[], Length::Full));
         return Ok(ExitStatus::Success);
     };
     if args.general.json {
-        if !command.writes() {
-            return Err("this command has no result in JSON; leave out --json".into());
-        }
-        env.console.collect_output();
+        env.console.begin_json(if command.writes() { JsonResult::Change } else { JsonResult::Query });
         // A question would not be visible.
         env.interactive = false;
     }
-    env.console.outcome().record().is_for_person = env.console.screen().is_some() || terminal::is_for_page();
+    env.console.outcome().record().waits_for_hosts = !command.copies_calicoctl();
 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime =

@@ -2,10 +2,6 @@
 //!
 //! A printer colours a command, keeps it in a form that can be pasted, and omits a hint that does not fit the user's command. It finds
 //! them by their type and never by their words, so every sentence can be reworded.
-//!
-//! A message has two forms. The *released* text is what scripts read from a pipe or from the API, and must not change. The text *for
-//! people* is what a terminal shows. For example, `Message::from("To see the clients: ").ctl("drops")` ends with `appliance ctl drops` in
-//! the first form, and with `appliance drops` in the second.
 
 use std::fmt;
 
@@ -14,20 +10,18 @@ use serde::{Deserialize, Serialize};
 use crate::field_error::FieldWarning;
 use crate::schema::{FieldType, Shape, object, string_enum};
 
-/// An error, a warning or a note. `Display` gives the released text, which programs read from a pipe or from the API.
+/// An error, a warning or a note. `Display` gives its text without layout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Message(Vec<Part>);
 
 object! {
-    /// A part of a message. The texts of all parts, without anything between them, are the message for people.
+    /// A part of a message. The texts of all parts, without anything between them, are the message.
     #[derive(Eq)]
     pub struct Part {
-        /// The text for people.
+        /// The text.
         "text" => text: String,
         /// What the text is. Later versions can have more styles.
         "style" => style: Style,
-        /// The text for programs, if it differs.
-        "released" => released: Option<String>,
         /// The flag that the text advises.
         "flag" => flag: Option<Flag>,
         /// The text for a command that lacks this flag.
@@ -72,7 +66,7 @@ string_enum! {
 }
 
 impl Message {
-    /// The message in a response. An older node sends only the text, which is then printed as it comes.
+    /// The message in a response. A text without parts is printed as it comes.
     pub fn received(parts: &Message, text: &str) -> Message {
         if parts.is_empty() { Message(vec![Part::new(text, Style::Verbatim)]) } else { parts.clone() }
     }
@@ -92,8 +86,7 @@ impl Message {
 
     /// Appends a command of `ctl` for the user to paste. The arguments must be quoted for the shell.
     pub fn ctl(self, arguments: impl fmt::Display) -> Message {
-        let command = Part::new(format!("appliance {arguments}"), Style::Command);
-        self.with(Part { released: Some(format!("appliance ctl {arguments}")), ..command })
+        self.shell(format!("appliance {arguments}"))
     }
 
     /// Appends any other command for the user to paste.
@@ -103,17 +96,7 @@ impl Message {
 
     /// Appends a command of `ctl` in backticks, inside a sentence.
     pub fn mention(self, arguments: impl fmt::Display) -> Message {
-        self.either(format!("`appliance ctl {arguments}`"), format!("`appliance {arguments}`"))
-    }
-
-    /// The same for a released text that has the command in double quotes.
-    pub fn mention_in_quotes(self, arguments: impl fmt::Display) -> Message {
-        self.either(format!("\"appliance ctl {arguments}\""), format!("\"appliance {arguments}\""))
-    }
-
-    /// Appends a text with two forms: `released` for scripts, and `for_people` for a terminal.
-    pub fn either(self, released: impl Into<String>, for_people: impl Into<String>) -> Message {
-        self.with(Part { released: Some(released.into()), ..Part::new(for_people, Style::Prose) })
+        self.then(format!("`appliance {arguments}`"))
     }
 
     /// Appends the advice to use a flag. A command that lacks the flag prints `without_flag` instead, which can be empty.
@@ -151,19 +134,14 @@ impl Message {
         self.map_texts(crate::text::printable)
     }
 
-    /// Applies a function to each form of each part.
+    /// Applies a function to the texts of each part.
     pub fn map_texts(mut self, map: impl Fn(&str) -> String) -> Message {
         for part in &mut self.0 {
-            for text in part.released.iter_mut().chain([&mut part.text, &mut part.without_flag]) {
+            for text in [&mut part.text, &mut part.without_flag] {
                 *text = map(text);
             }
         }
         self
-    }
-
-    /// The text for people, without layout.
-    pub fn for_people(&self) -> String {
-        self.0.iter().map(|part| part.text.as_str()).collect()
     }
 
     /// The parts in their order.
@@ -197,7 +175,7 @@ impl FieldWarning {
 
 impl fmt::Display for Message {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|part| formatter.write_str(part.released.as_ref().unwrap_or(&part.text)))
+        self.0.iter().try_for_each(|part| formatter.write_str(&part.text))
     }
 }
 
@@ -238,7 +216,7 @@ mod tests {
             Message::from("\"appliance ctl x\" stays: ").ctl("allow 80 --comment 'appliance ctl x'");
 
         assert_eq!(
-            message.for_people(),
+            message.to_string(),
             "\"appliance ctl x\" stays: appliance allow 80 --comment 'appliance ctl x'"
         );
         assert_eq!(
@@ -251,14 +229,14 @@ mod tests {
     fn hint_needs_its_flag() {
         let message = Message::from("no quorum").hint(Flag::Local, "; add --local", "; wait");
 
-        assert_eq!(message.clone().without_flags(&[Flag::Now]).for_people(), "no quorum; add --local");
-        assert_eq!(message.without_flags(&[Flag::Local]).for_people(), "no quorum; wait");
+        assert_eq!(message.clone().without_flags(&[Flag::Now]).to_string(), "no quorum; add --local");
+        assert_eq!(message.without_flags(&[Flag::Local]).to_string(), "no quorum; wait");
     }
 
     #[test]
     fn part_of_a_later_version_keeps_its_text() {
         let later = json!([{"text": "add --soon", "style": "Link", "flag": "Soon", "more": 1}]);
 
-        assert_eq!(Message::deserialize(later).unwrap().for_people(), "add --soon");
+        assert_eq!(Message::deserialize(later).unwrap().to_string(), "add --soon");
     }
 }

@@ -39,7 +39,7 @@ pub async fn calculate<T: Send + 'static>(
         ))
         .then("make the change or the PolicyTests smaller, skip the tests, ")
         .then("or run them on files, with ")
-        .mention_in_quotes("test -f");
+        .mention("test -f");
         Status::bad_request(message)
     };
     tokio::time::timeout(CALCULATION_TIME_MAX, while_wanted(work))

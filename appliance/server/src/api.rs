@@ -169,7 +169,7 @@ impl Api {
         let kept = &self.for_warnings;
 
         let mut all = warnings::after_write(reader, kept, unstored, written, &self.ssh_ports(call));
-        if !call.asks_for_effects() {
+        if call.ctl_version().is_none() {
             all.extend(warnings::overridden_rules(reader, kept, unstored, written).iter().map(Message::from));
         }
         all

@@ -239,12 +239,6 @@ impl<'a> Call<'a> {
         self.header(&USER_AGENT)?.strip_prefix("appliance-ctl/")
     }
 
-    /// Whether the client asks for the effects of its writes in a request of its own, as `ctl` does since 0.5.0.
-    pub(crate) fn asks_for_effects(&self) -> bool {
-        // All releases before 0.4.0 report the version 0.1.0.
-        self.ctl_version().is_some_and(|version| !["0.1.0", "0.4.0"].contains(&version))
-    }
-
     /// Decodes the body. An empty one is `None`.
     pub(crate) fn decode(&self, body: &Bytes) -> Result<Option<Decoded>, ApiError> {
         if body.is_empty() {

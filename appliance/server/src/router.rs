@@ -6,6 +6,7 @@ use std::time::Instant;
 use appliance_cluster::VERSION;
 use appliance_cluster::access::caller::{Caller, Identity};
 use appliance_protocol::header::{NODE_HEADER, SILENT_HOSTS_HEADER, VERSION_HEADER};
+use appliance_protocol::version;
 use appliance_registry::error::ApiError;
 use appliance_registry::write::admission;
 use appliance_resources::message::Flag;
@@ -104,6 +105,10 @@ impl Api {
         // Probes need no authentication.
         if let Ok(Target::Probe(probe)) = target {
             return health::probe(self, *probe, call).await;
+        }
+
+        if let Some(version) = call.ctl_version() {
+            version::check("this `appliance` command", version).map_err(Status::bad_request)?;
         }
 
         // A node that joins has no identity yet. Its request contains a token.

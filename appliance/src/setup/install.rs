@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use appliance_cluster::data_dir::files::cannot;
 use appliance_cluster::data_dir::{DataDir, node_identity, refuse_foreign};
 use appliance_resources::Message;
+use serde_json::{Value, json};
 
 use super::files::{self, DROP_INS};
 use super::system;
@@ -17,7 +18,7 @@ use crate::config::layers::CONFIG_FILE;
 use crate::config::setting::Source;
 use crate::config::sources;
 use crate::config::table::DATA_DIR;
-use crate::terminal::{CommandError, check_root, print};
+use crate::terminal::{CommandError, Terminal, check_root};
 
 const PACKAGE_BINARY: &str = "/usr/bin/appliance";
 
@@ -42,12 +43,17 @@ pub(crate) struct InstallArgs {
 }
 
 /// `command` is the command line of the binary, for the manual.
-pub(crate) fn run(args: InstallArgs, command: clap::Command) -> Result<(), CommandError> {
+pub(crate) fn run(
+    args: InstallArgs,
+    command: clap::Command,
+    terminal: &mut Terminal,
+) -> Result<Value, CommandError> {
     plain_path(&args.prefix)?;
     // A strict umask of root would hide the program and its manual from other users.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     if let Some(root) = &args.root {
-        return write_files(root, &args.prefix, command);
+        write_files(root, &args.prefix, command)?;
+        return Ok(json!({"changed": true, "isRunning": false}));
     }
 
     check_root()?;
@@ -67,8 +73,8 @@ pub(crate) fn run(args: InstallArgs, command: clap::Command) -> Result<(), Comma
     adapt_units(&data_dir)?;
     system::run("systemctl", &[&["enable"][..], &UNITS].concat())?;
     if !system::systemd_runs() {
-        print("Installed. systemd does not run here, so the node starts at the next boot.");
-        return Ok(());
+        terminal.print("Installed. systemd does not run here, so the node starts at the next boot.");
+        return Ok(json!({"changed": true, "isRunning": false}));
     }
 
     system::run("systemctl", &["daemon-reload"])?;
@@ -76,11 +82,11 @@ pub(crate) fn run(args: InstallArgs, command: clap::Command) -> Result<(), Comma
         "the node does not start; the kernel keeps its last rules. `journalctl -u appliance` has the reason. To go back \
          to an earlier version, run `install` with its binary"
     })?;
-    print(
+    terminal.print(
         Message::from(format!("Installed. The node runs, with its data in {data_dir}. Next: "))
             .ctl("cluster status"),
     );
-    Ok(())
+    Ok(json!({"changed": true, "isRunning": true}))
 }
 
 /// Refuses a host on which the installation would not take effect.

@@ -9,12 +9,13 @@ use appliance_cluster::peers::peers_file;
 use appliance_dataplane::saved_ruleset::{FALLBACK_FILE, RULESET_FILE};
 use appliance_dataplane::{TABLE, filtered_endpoints};
 use appliance_resources::Message;
+use serde_json::{Value, json};
 
 use super::system;
 use crate::config::sources;
 use crate::config::table::BOOT_FOLDER;
 use crate::node::failed_start;
-use crate::terminal::{CommandError, ask, check_root, print, warn};
+use crate::terminal::{CommandError, Terminal, check_root};
 
 /// The warnings for a gateway.
 const NAT_ENDS: &str = "the port forwards and the masquerading of this host end, so the machines behind it lose those connections";
@@ -46,7 +47,7 @@ pub(crate) struct ResetArgs {
     data_dir: Option<String>,
 }
 
-pub(crate) fn run(args: ResetArgs) -> Result<(), CommandError> {
+pub(crate) fn run(args: ResetArgs, terminal: &mut Terminal) -> Result<Value, CommandError> {
     check_root()?;
     let config = sources::load_for_command(args.data_dir)?;
     let path = &config.data_dir;
@@ -59,15 +60,15 @@ pub(crate) fn run(args: ResetArgs) -> Result<(), CommandError> {
     }
     if args.for_image && !is_protected(&config.nft)? {
         let problem = "nothing was changed: this host is not protected, so the devices would be open until they join. First run: ";
-        return Err(Message::from(problem).mention("protect").for_people().into());
+        return Err(Message::from(problem).mention("protect").to_string().into());
     }
 
     if has_nat(&config.nft) {
-        warn(if args.open { NAT_ENDS } else { NAT_ENDS_AT_BOOT });
+        terminal.warn(if args.open { NAT_ENDS } else { NAT_ENDS_AT_BOOT });
     }
     match args.yes {
-        true => print(describe(path, args.open)),
-        false => confirm(&describe(path, args.open).for_people())?,
+        true => terminal.print(describe(path, args.open)),
+        false => confirm(&describe(path, args.open).to_string(), terminal)?,
     }
 
     // Stop the service even if it fails at each start. After the reset its next start would succeed, and write a new identity.
@@ -104,9 +105,9 @@ pub(crate) fn run(args: ResetArgs) -> Result<(), CommandError> {
         system::run(&config.nft, &[&format!("add table inet {TABLE}; delete table inet {TABLE}")])?;
     }
 
-    remove_rules_in_iptables();
-    print(if args.for_image { IMAGE_IS_READY.into() } else { describe_result(args.open) });
-    Ok(())
+    remove_rules_in_iptables(terminal);
+    terminal.print(if args.for_image { IMAGE_IS_READY.into() } else { describe_result(args.open) });
+    Ok(json!({"changed": true, "dataDir": path.display().to_string(), "isOpen": args.open}))
 }
 
 fn is_protected(nft: &Path) -> Result<bool, CommandError> {
@@ -123,19 +124,18 @@ fn has_nat(nft: &Path) -> bool {
 }
 
 /// Removes the rules of `--past-docker` from iptables. The data is deleted already, so a failure is only reported.
-fn remove_rules_in_iptables() {
+fn remove_rules_in_iptables(terminal: &mut Terminal) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let problems = runtime.and_then(|runtime| runtime.block_on(appliance_host::past_docker::remove()));
 
     for problem in problems.unwrap_or_else(|error| vec![format!("cannot check iptables: {error}")]) {
-        print(Message::from(format!("Warning: {problem}")));
+        terminal.warn(&problem);
     }
 }
 
 fn describe_result(open: bool) -> Message {
     let deleted = Message::from("The data of the node is deleted. ");
-    let start = Message::default()
-        .either("", "\nAfter the join, or to use this host alone: systemctl start appliance");
+    let start = "\nAfter the join, or to use this host alone: systemctl start appliance";
     if open {
         return deleted
             .then("This host accepts all traffic. To join a cluster: ")
@@ -144,18 +144,12 @@ fn describe_result(open: bool) -> Message {
     }
 
     deleted
-        .either("This host keeps its last policy", "This host keeps its last rules")
-        .then(", also after a reboot. To join a cluster, ")
-        .either(
-            "create a HostEndpoint for this host there",
-            "create a token there (with --label, unless that cluster already protects this host)",
+        .then("This host keeps its last rules, also after a reboot. To join a cluster, ")
+        .then(
+            "create a token there (with --label, unless that cluster already protects this host), then run: ",
         )
-        .then(", then run: ")
         .ctl("join HOST:6443")
-        .either(
-            ". Without the systemd units, run instead: appliance run --join HOST:6443 --token TOKEN",
-            "\nAfter the join: systemctl start appliance",
-        )
+        .then("\nAfter the join: systemctl start appliance")
 }
 
 /// Whether the systemd service exists on this host, and has `path` as its data directory.
@@ -175,17 +169,13 @@ fn describe(path: &Path, open: bool) -> Message {
             identity.node_name
         ))
         .mention(format!("member remove {}", identity.node_name))
-        .then(" on another member.")
-        .either(
-            "",
-            " You need neither if this host is a copy of that member, or is about to join a cluster that you have restored from a backup.",
-        ),
+        .then(" on another member.").then(" You need neither if this host is a copy of that member, or is about to join a cluster that you have restored from a backup."),
         _ => "\nNo other member is known, so this may be the only copy of the policy.".into(),
     };
     let state = if open {
         Message::from("This host will accept all traffic.")
     } else {
-        Message::from("This host keeps its last ").either("policy.", "rules.")
+        Message::from("This host keeps its last rules.")
     };
 
     Message::from(format!("This deletes the objects, keys and snapshots in {}. ", path.display()))
@@ -194,8 +184,8 @@ fn describe(path: &Path, open: bool) -> Message {
         .then("\nThis is not `ufw reset`. To open the ports and keep the cluster, use `appliance unprotect`.")
 }
 
-fn confirm(question: &str) -> Result<(), CommandError> {
-    match ask(&format!("{question}\nContinue? Type yes: ")).as_deref() {
+fn confirm(question: &str, terminal: &Terminal) -> Result<(), CommandError> {
+    match terminal.ask(&format!("{question}\nContinue? Type yes: ")).as_deref() {
         None => Err(format!("{question}\nnothing was changed: confirm with --yes").into()),
         Some("yes" | "y") => Ok(()),
         _ => Err("nothing was changed".into()),

@@ -11,7 +11,7 @@ use crate::duration;
 pub(crate) struct History {
     /// A host, the number of one change, `blocks` for all blocks of addresses, or an address for its own blocks
     ///
-    /// In a pipe, an address and `bans` select only the blocks that have --by. With YAML, WHAT can also be a kind, or a kind and a name
+    /// With YAML, WHAT can also be a kind, or a kind and a name
     #[arg(value_name = "WHAT")]
     pub(crate) words: Vec<String>,
     /// Namespace of an object in YAML
@@ -26,10 +26,10 @@ pub(crate) struct History {
     /// Only the changes of this user, or of this person behind sudo
     #[arg(long, value_name = "NAME")]
     pub(crate) author: Option<String>,
-    /// In a pipe too, show the person behind each change, and the change as its commands
+    /// Show the commands of each change, also for a kind or an object
     #[arg(long, help_heading = MORE)]
     pub(crate) commands: bool,
-    /// Number of changes, the newest first [default: 20; with --since, all]
+    /// Number of changes, the newest first [default: 20; with --since, or as text in a pipe, all]
     #[arg(long, value_name = "NUMBER")]
     pub(crate) limit: Option<usize>,
     /// Read the local copy of the node, which may be old; works without a quorum

@@ -27,7 +27,7 @@ use crate::console::logging;
 
 pub(crate) use datastore::{CheckFelix, Datastore, Migrate, MigrateImport};
 pub(crate) use history::{Blame, Diff, History, RestoreFlags, Rollback, Undo};
-pub(crate) use read::{Describe, Explain, Get, Test, TestFormat, Trace};
+pub(crate) use read::{Describe, Explain, Get, Test, TestFormat, Trace, TraceFormat};
 pub(crate) use write::{
     Apply, Create, Delete, DryRun, Edit, Label, Patch, PatchType, PruneFlags, Sever, Write, WriteFlags,
 };
@@ -38,8 +38,8 @@ pub(crate) const ABOUT: &str = "Manage the firewall of this host and of its clus
 const EXIT_STATUS: &str = "Exit status: 0 if everything was done, otherwise 1. `diff` and `sync --check`: 0 no difference, 1 a difference, 2 an error. \
     `trace`: 0 allowed, 1 denied, 2 an error. `test`: 0 passed, 1 failed, 2 an error. \
     `--confirm`: 3 not confirmed, 4 no answer.\n\n\
-    A terminal gets views for people, and a pipe gets text for programs. `-o pretty` and `-o plain`, or the variable APPLIANCE_OUTPUT, \
-    choose one of them. NO_COLOR switches colours off.";
+    Scripts should read `--json`. A pipe gets the words of the terminal in a plain style. `-o pretty` and `-o plain`, or the variable \
+    APPLIANCE_OUTPUT, choose the style. NO_COLOR switches colours off.";
 
 /// The id of `-l`. clap replaces a global argument in a command that has an argument with the same id.
 const SHORT_L: &str = "l";
@@ -107,7 +107,7 @@ pub(crate) struct GeneralFlags {
     /// Make the change although it breaks a test that somebody has written in YAML; `history` shows the reason
     #[arg(long, global = true, value_name = "REASON", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub(crate) skip_tests: Option<String>,
-    /// Print only JSON. After a change, it has the fields changed, difference, warnings and revision
+    /// Print the result as one JSON object, and ask no question
     #[arg(long, global = true)]
     pub(crate) json: bool,
     /// Print a long view at once, and not in the pager [env: APPLIANCE_PAGER, PAGER]
@@ -124,12 +124,12 @@ pub(crate) struct GeneralFlags {
     pub(crate) allow_version_mismatch: bool,
 }
 
-/// For whom standard output is written.
+/// The style of standard output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Form {
-    /// The views for people.
+    /// Fitted to a terminal.
     Pretty,
-    /// The text for programs.
+    /// Fitted to a pipe.
     Plain,
 }
 

@@ -1,7 +1,7 @@
 //! What the rest of `ctl` must know about a command before it runs, such as whether it writes or needs a pager.
 //!
 //! Three properties are easy to confuse. `changes` is about objects (`allow`, also `diff`), `replaces_rules` about administration that
-//! gives a host other rules (`join`), and `writes` about having a result for `--json` (`allow` and `join`, but not `diff`).
+//! gives a host other rules (`join`), and `writes` about having the fields of a change in `--json` (`allow` and `join`, but not `diff`).
 
 use super::{
     Apply, Command, Create, Datastore, Delete, Label, Migrate, Patch, Write, cluster, traffic, trial,
@@ -17,7 +17,7 @@ impl Command {
         )
     }
 
-    /// Whether the command prints the same on a terminal as in a pipe, because it follows calicoctl or kubectl, or prints a file.
+    /// Whether the command has the plain style on a terminal too, because it follows calicoctl or kubectl, or prints a file.
     pub(crate) fn copies_calicoctl(&self) -> bool {
         use Command::{
             Apply, Blame, Completion, Convert, Create, Datastore, Delete, Describe, Diff, Edit, Endpoint,
@@ -94,7 +94,7 @@ impl Command {
     /// Whether the command changes objects or the cluster itself, so that `--json` can describe its result.
     pub(crate) fn writes(&self) -> bool {
         match self {
-            Command::Diff(_) | Command::Edit(_) => false,
+            Command::Diff(_) => false,
             Command::Join(_) | Command::Recover(_) | Command::Leader(_) | Command::Kubeconfig(_) => true,
             Command::Cluster(verb) => {
                 matches!(verb, cluster::Cluster::RaiseFeatureLevel(_) | cluster::Cluster::Resume { .. })

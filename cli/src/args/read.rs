@@ -125,7 +125,7 @@ pub(crate) struct Trace {
     /// Include the changes of the open trial
     #[arg(long, conflicts_with = "at")]
     pub(crate) trial: bool,
-    /// text, json or yaml
+    /// text, wide (everything that the hosts check), json or yaml
     #[arg(short = 'o', long, value_name = "FORMAT", default_value = "text")]
     pub(crate) output: TraceFormat,
     #[command(flatten, next_help_heading = YAML)]
@@ -136,6 +136,7 @@ pub(crate) struct Trace {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum TraceFormat {
     Text,
+    Wide,
     Json,
     Yaml,
 }
@@ -144,6 +145,7 @@ impl From<TraceFormat> for OutputFormat {
     fn from(format: TraceFormat) -> OutputFormat {
         match format {
             TraceFormat::Text => OutputFormat::Table,
+            TraceFormat::Wide => OutputFormat::Wide,
             TraceFormat::Json => OutputFormat::Json,
             TraceFormat::Yaml => OutputFormat::Yaml,
         }

@@ -42,7 +42,7 @@ pub(crate) struct FlowFlags {
     /// The same as HOST
     #[arg(long, value_name = "HOST", value_delimiter = ',', hide = true)]
     pub(crate) host: Vec<String>,
-    /// On a terminal, also list scans, broadcasts, blocked addresses and the cluster's own connections
+    /// Also list scans, broadcasts, blocked addresses and the cluster's own connections
     #[arg(long)]
     pub(crate) all: bool,
     /// How far back to look, at most 1h
@@ -72,10 +72,10 @@ pub(crate) struct FlowFlags {
     /// List the scans too, instead of one line for all
     #[arg(long, help_heading = MORE)]
     pub(crate) scans: bool,
-    /// The number of rows, at most 2000
-    #[arg(long, value_name = "COUNT", default_value = "30", value_parser = clap::value_parser!(u16).range(1..=2_000))]
+    /// The number of rows, at most 2000 [default: 30; as text in a pipe, 2000]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=2_000))]
     #[arg(help_heading = MORE)]
-    pub(crate) limit: u16,
+    pub(crate) limit: Option<u16>,
     /// Go on, and print each flow again when it has new packets (also -f, --follow)
     #[arg(short = 'w', long, short_alias = 'f', alias = "follow")]
     pub(crate) watch: bool,

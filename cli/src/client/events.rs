@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::response::next_data;
 use crate::error::ClientError;
 
-/// Upper limit for one event. Older versions could store objects of 16 MiB.
+/// Upper limit for one event. A store can have objects of 16 MiB, although no write may add one.
 const LINE_BYTES_MAX: usize = 20 * 1024 * 1024;
 
 /// A watch that receives nothing for this long is closed. A working node sends a bookmark every minute.

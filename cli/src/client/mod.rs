@@ -31,6 +31,7 @@ use appliance_protocol::header::{
     DELETED_WITHIN_HEADER, LOGIN_PORTS_HEADER, NODE_HEADER, REASON_HEADER, REQUEST_HEADER, SESSION_HEADER,
     SILENT_HOSTS_HEADER, SKIP_TESTS_HEADER, SSH_PORTS_HEADER, TUN_PORTS_HEADER, VERSION_HEADER,
 };
+use appliance_protocol::version;
 use appliance_resources::kinds::trial::AT_CONSOLE;
 use appliance_resources::message::Flag;
 use appliance_resources::{FailureCause, Message};
@@ -79,12 +80,10 @@ pub(crate) struct Client {
     idle: Mutex<Option<IdleConnection>>,
     /// The name of the first node that has responded.
     node: OnceLock<String>,
-    /// The version of that node.
-    version: OnceLock<String>,
     /// Whether any attempt had an unknown outcome.
     has_lost_response: AtomicBool,
     /// The value of [`SILENT_HOSTS_HEADER`] in the last response that had it.
-    has_silent_hosts: OnceLock<AtomicBool>,
+    has_silent_hosts: AtomicBool,
 }
 
 /// What the requests of a command have in common.
@@ -135,9 +134,8 @@ impl Client {
             server: AtomicUsize::new(0),
             idle: Mutex::new(None),
             node: OnceLock::new(),
-            version: OnceLock::new(),
             has_lost_response: AtomicBool::new(false),
-            has_silent_hosts: OnceLock::new(),
+            has_silent_hosts: AtomicBool::default(),
         })
     }
 
@@ -258,22 +256,9 @@ impl Client {
         self.has_lost_response.load(Ordering::Relaxed)
     }
 
-    /// Whether the node knows of a host that is down. `None` for an older node.
-    pub(crate) fn has_silent_hosts(&self) -> Option<bool> {
-        self.has_silent_hosts.get().map(|known| known.load(Ordering::Relaxed))
-    }
-
-    /// Whether the node seems to have version 0.5.0 or older, because no response so far had the silent-hosts header.
-    pub(crate) fn has_older_node(&self) -> bool {
-        self.has_silent_hosts().is_none()
-    }
-
-    /// Whether the node has named a version below this major and minor number. Unlike [`Client::has_older_node`], this is never true
-    /// for a current node that only lacks the reports of the hosts.
-    pub(crate) fn has_version_below(&self, wanted: [u32; 2]) -> bool {
-        let numbers =
-            |version: &String| Vec::from_iter(version.split('.').map_while(|part| part.parse::<u32>().ok()));
-        self.version.get().is_some_and(|version| numbers(version)[..] < wanted[..])
+    /// Whether the node has said in its last response that it knows of a host that is down.
+    pub(crate) fn has_silent_hosts(&self) -> bool {
+        self.has_silent_hosts.load(Ordering::Relaxed)
     }
 
     /// Sends the next request on a new connection.
@@ -460,6 +445,11 @@ impl Client {
         let request = self.build(outgoing)?;
         match tokio::time::timeout(self.response_timeout, sender.send_request(request)).await {
             Ok(Ok(response)) => {
+                if let Some(version) =
+                    response.headers().get(VERSION_HEADER).and_then(|text| text.to_str().ok())
+                {
+                    version::check("the node", version).map_err(|why| ClientError::Local(why.into()))?;
+                }
                 self.note_headers(response.headers());
                 Ok(response)
             }
@@ -483,9 +473,6 @@ impl Client {
         if let Some(node) = headers.get(NODE_HEADER).and_then(|name| name.to_str().ok()) {
             self.node.get_or_init(|| node.to_owned());
         }
-        if let Some(version) = headers.get(VERSION_HEADER).and_then(|text| text.to_str().ok()) {
-            self.version.get_or_init(|| version.to_owned());
-        }
         self.note_for_tick(headers);
 
         self.warnings.add(warnings::of(headers));
@@ -499,7 +486,7 @@ impl Client {
     /// revisions a deletion can have happened.
     fn note_for_tick(&self, headers: &HeaderMap) {
         if let Some(value) = headers.get(SILENT_HOSTS_HEADER) {
-            self.has_silent_hosts.get_or_init(AtomicBool::default).store(value == "true", Ordering::Relaxed);
+            self.has_silent_hosts.store(value == "true", Ordering::Relaxed);
         }
 
         let bounds = headers.get_all(DELETED_WITHIN_HEADER).iter();
@@ -513,8 +500,7 @@ fn no_quorum_for_changes() -> Message {
     let local = ". For its own host, root can use `allow`, `deny` and `block` with --local --for 2h";
 
     Message::from("the cluster has no quorum, so nothing can be changed now; all hosts keep enforcing their ")
-        .either("policy", "rules")
-        .then(", and ")
+        .then("rules, and ")
         .mention("cluster status")
         .then(" shows which hosts are missing")
         .hint(Flag::Local, local, "")

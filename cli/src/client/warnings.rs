@@ -5,7 +5,7 @@ use appliance_resources::Message;
 use http::HeaderMap;
 use http::header::WARNING;
 
-/// The warnings of a response. A second header has each warning as a structured `Message`; an older node sends only the texts.
+/// The warnings of a response. A second header has each warning as a structured `Message`.
 pub(super) fn of(headers: &HeaderMap) -> impl Iterator<Item = Message> {
     let sent =
         headers.get(WARNING_PARTS_HEADER).and_then(|value| serde_json::from_slice(value.as_bytes()).ok());
@@ -21,8 +21,7 @@ fn texts(headers: &HeaderMap) -> impl Iterator<Item = String> + '_ {
     texts.filter_map(|value| text(&String::from_utf8_lossy(value.as_bytes())))
 }
 
-/// The warnings about the stored state, whose cause a later write can remove. A header lists their positions, which an older node does not
-/// send.
+/// The warnings about the stored state, whose cause a later write can remove. A header lists their positions.
 pub(super) fn of_state(headers: &HeaderMap) -> impl Iterator<Item = String> + '_ {
     let positions =
         headers.get(STATE_WARNINGS_HEADER).and_then(|value| value.to_str().ok()).unwrap_or_default();
@@ -66,7 +65,7 @@ mod tests {
         };
         assert_eq!(check(concat!(env!("CARGO_PKG_VERSION"), "-dev")), None);
         assert!(check("999.0.0").unwrap().contains("Cluster Version: v999.0.0"));
-        assert_eq!(version_mismatch(&HeaderMap::new()), None, "an older node does not say it");
+        assert_eq!(version_mismatch(&HeaderMap::new()), None, "a node does not tell it to a stranger");
     }
 
     #[test]

@@ -1,38 +1,29 @@
 //! Derives advice for the operator from the status of a cluster, such as which host to start when the quorum is lost.
-//!
-//! Many sentences have two forms, `either(released, for_people)`. Scripts read the first from a pipe, so it must not change. A terminal
-//! shows the second.
 
 use appliance_protocol::OpenEnum;
+use appliance_protocol::problem::{Problem, ProblemKind};
 use appliance_protocol::status::{ClusterStatus, MemberRole, MemberStatus};
 use appliance_resources::EnforcementState::{Disabled, Disarmed, Enforcing, Failed, WaitingForSync};
 use appliance_resources::Message;
+use appliance_resources::expiry::Time;
 use appliance_resources::host::state::GapKind;
 use time::OffsetDateTime;
 
 use super::certificate_left;
-use crate::duration;
+use crate::facts::clock::Clock;
 
 /// Certificates are renewed long before this, so a shorter remaining time is a problem.
 const CERTIFICATE_DAYS_MIN: i64 = 14;
 
-/// Advice for the operator, the most urgent first. Empty for a healthy cluster.
-pub(crate) fn advice(status: &ClusterStatus, now: OffsetDateTime) -> Vec<Message> {
-    let accepts_two_voters = false;
-    advice_for_check(status, accepts_two_voters, now)
-}
-
-/// Like `advice`, but leaves out the risk of two voters if the operator has accepted it with `cluster check --accept two-voters`.
-pub(crate) fn advice_for_check(
-    status: &ClusterStatus,
-    accepts_two_voters: bool,
-    now: OffsetDateTime,
-) -> Vec<Message> {
+/// The problems that follow from the status, the most urgent first. `accepts_two_voters` stands for `cluster check --accept two-voters`.
+pub(crate) fn advice(status: &ClusterStatus, accepts_two_voters: bool, clock: Clock) -> Vec<Problem> {
     let mut advice = Vec::new();
     if status.is_removed() {
         let is_restricted = status.member(&status.node).is_some_and(|own| own.restricted);
         let flags = format!(" --restricted --node-name {}", status.answering_name());
-        return vec![
+        return vec![Problem::new(
+            ProblemKind::Removed,
+            [status.answering_name()],
             Message::from(status.answering_name())
                 .then(" was removed from the cluster, so it does not know the current status; ")
                 .then("ask another member. To join again, run ")
@@ -40,22 +31,28 @@ pub(crate) fn advice_for_check(
                 .then(" on a member, and ")
                 .mention("join HOST:6443")
                 .then(" on this host."),
-        ];
+        )];
     }
     if status.quorum {
-        advice.extend(status.missing().map(advice_missing));
-    } else if status.is_uninformed() {
-        advice.push(advice_on_replica(status));
+        advice.extend(status.missing().map(|member| advice_missing(member, clock)));
     } else {
-        advice.extend(advice_quorum(status));
+        let steps = if status.is_uninformed() {
+            vec![advice_on_replica(status)]
+        } else {
+            advice_quorum(status, clock)
+        };
+        advice.extend(steps.into_iter().map(|step| Problem::of_cluster(ProblemKind::NoQuorum, step)));
     }
     for member in status.members.iter().filter(|member| member.role != MemberRole::Removed) {
-        advice.extend(advice_member(member, now));
+        let found = advice_member(member, clock.now).into_iter();
+        advice.extend(found.map(|(kind, text)| Problem::new(kind, [&member.name], text)));
     }
     if status.quorum {
         let has_chosen_two = status.voters().count() == 2 && accepts_two_voters;
         if !has_chosen_two {
-            advice.extend(advice_few_voters(status));
+            advice.extend(
+                advice_few_voters(status).map(|text| Problem::of_cluster(ProblemKind::FewVoters, text)),
+            );
         }
         advice.extend(advice_feature_level(status));
     }
@@ -72,14 +69,10 @@ fn advice_few_voters(status: &ClusterStatus) -> Option<Message> {
         status.reachable_members().any(|member| member.role == MemberRole::Replica && !member.restricted);
 
     let risk = match status.voters().count() {
-        1 if learner.is_some() => Message::default().either(
-            "There is only one voter. If it fails, writes stop and recent changes can be lost.",
+        1 if learner.is_some() => Message::from(
             "Only one host votes. If it fails, nobody can change the rules, and recent changes can be lost.",
         ),
-        2 => Message::default().either(
-            "There are only two voters. If one fails, writes stop.",
-            "Only two hosts vote. If one of them fails, nobody can change the rules.",
-        ),
+        2 => Message::from("Only two hosts vote. If one of them fails, nobody can change the rules."),
         _ => return None,
     };
 
@@ -93,14 +86,9 @@ fn advice_few_voters(status: &ClusterStatus) -> Option<Message> {
     };
 
     Some(match learner {
-        Some(learner) => {
-            risk.either(" Add a voter: ", promote).ctl(format!("member promote {}", learner.name))
-        }
+        Some(learner) => risk.then(promote).ctl(format!("member promote {}", learner.name)),
         None if has_candidate => risk
-            .either(
-                " Add a third host: ",
-                " A host that has just joined begins to vote within a minute. Otherwise add another one: ",
-            )
+            .then(" A host that has just joined begins to vote within a minute. Otherwise add another one: ")
             .ctl("token create"),
         None => risk.then(" Add a third host: ").ctl("token create"),
     })
@@ -118,18 +106,15 @@ pub(crate) fn members_below_highest_level(status: &ClusterStatus) -> Vec<&str> {
     below.map(|member| member.name.as_str()).collect()
 }
 
-fn advice_feature_level(status: &ClusterStatus) -> Option<Message> {
-    let below = members_below_highest_level(status).join(", ");
-    let level = status.feature_level.unwrap_or(0);
-    (!below.is_empty()).then(|| {
-        Message::from(format!("Upgrade {below}: until then the cluster "))
-            .either(
-                format!("stays at feature level {level} and refuses objects that need more"),
-                "refuses rules that need the newer version",
-            )
-            .then(". If these hosts are switched off: ")
-            .ctl("cluster raise-feature-level")
-    })
+fn advice_feature_level(status: &ClusterStatus) -> Option<Problem> {
+    let below = members_below_highest_level(status);
+    let text = format!(
+        "Upgrade {}: until then the cluster refuses rules that need the newer version. If these hosts are switched off: ",
+        below.join(", ")
+    );
+
+    let text = Message::from(text).ctl("cluster raise-feature-level");
+    (!below.is_empty()).then(|| Problem::new(ProblemKind::OldVersion, below, text))
 }
 
 /// Advice for a replica that reaches no leader, and therefore knows nothing about the other members.
@@ -138,43 +123,35 @@ fn advice_on_replica(status: &ClusterStatus) -> Message {
     let names: Vec<&str> = group.map(|member| member.name.as_str()).collect();
     let name = status.answering_name();
 
-    Message::default()
-        .either(
-            format!("NO QUORUM: {name} is a replica and reaches no leader, "),
-            format!("{name} gets no answer from the cluster, "),
-        )
+    Message::from(format!("{name} gets no answer from the cluster, "))
         .then("so it does not know which hosts run. Run ")
         .mention("cluster status")
-        .either(" on a voter or learner: ", " on one of these hosts: ")
+        .then(" on one of these hosts: ")
         .then(format!("{}. ", names.join(", ")))
         .then(what_works_without_quorum())
 }
 
 /// Advice for a cluster without a quorum: a summary, and then the steps to try, with `recover` as the last resort.
-fn advice_quorum(status: &ClusterStatus) -> Vec<Message> {
+fn advice_quorum(status: &ClusterStatus, clock: Clock) -> Vec<Message> {
     let (reachable, all, needed) = (status.reachable_voters(), status.voters().count(), status.quorum_size());
-    let released = format!(
-        "NO QUORUM: {reachable} of {all} voters are reachable from here, {needed} are needed. Writes are not possible. "
-    );
-    let for_people = format!(
+    let summary = format!(
         "A change of the rules needs {needed} of the {all} hosts that vote, and this host reaches {reachable}. "
     );
-    let summary = Message::default().either(released, for_people).then(what_works_without_quorum());
+    let summary = Message::from(summary).then(what_works_without_quorum());
 
     if reachable >= needed {
         return vec![
             summary,
-            Message::default()
-                .either(
-                    "There may be an election: check again in a few seconds. If the quorum does not return, the members",
-                    "Check again in a few seconds, because the hosts may be reorganising. If nothing changes, they",
-                )
+            Message::from("Check again in a few seconds, because the hosts may be reorganising. If nothing changes, they")
                 .then(" cannot connect to each other: check port 2380 between the hosts, in both directions."),
         ];
     }
 
-    let lost: Vec<String> =
-        status.missing().filter(|member| member.role == MemberRole::Voter).map(describe_location).collect();
+    let lost: Vec<String> = status
+        .missing()
+        .filter(|member| member.role == MemberRole::Voter)
+        .map(|member| describe_location(member, clock))
+        .collect();
     vec![
         summary,
         format!(
@@ -183,8 +160,7 @@ fn advice_quorum(status: &ClusterStatus) -> Vec<Message> {
             lost.join(", ")
         )
         .into(),
-        Message::from("If they ")
-            .either("run, follow the alarms about copies and clocks", "are running, check their logs")
+        Message::from("If they are running, check their logs")
             .then(". If they have new addresses, start this node with --join ADDRESS:6443."),
         Message::from(match all {
             // One member of two has no quorum, so it cannot give the other a new copy of the data.
@@ -196,104 +172,87 @@ fn advice_quorum(status: &ClusterStatus) -> Vec<Message> {
 }
 
 fn what_works_without_quorum() -> Message {
-    Message::from("All hosts keep enforcing their ")
-        .either("policy", "rules")
-        .then(", and ")
-        .either("`appliance ctl get --stale`", "`appliance status`")
-        .then(" still works.")
+    Message::from("All hosts keep enforcing their rules, and `appliance status` still works.")
 }
 
-fn describe_location(member: &MemberStatus) -> String {
+fn describe_location(member: &MemberStatus, clock: Clock) -> String {
     let address = member.peer.first().map(|address| format!("{address}, ")).unwrap_or_default();
-    format!("{} ({address}{})", member.name, contact(member))
+    format!("{} ({address}{})", member.name, contact(member, clock))
 }
 
-fn contact(member: &MemberStatus) -> String {
+fn contact(member: &MemberStatus, clock: Clock) -> String {
     match member.last_contact_ms {
-        Some(milliseconds) => format!("last contact {} ago", duration::humanize(milliseconds)),
+        Some(milliseconds) => format!("last contact {}", clock.ago(milliseconds / 1_000)),
         None => "no contact since this node started".to_string(),
     }
 }
 
-fn advice_missing(member: &MemberStatus) -> Message {
+fn advice_missing(member: &MemberStatus, clock: Clock) -> Problem {
     let failure = member.failure.as_ref().map(|failure| format!("; {failure}")).unwrap_or_default();
-    Message::from(format!("{} is not reachable ({}{failure}): ", member.name, contact(member)))
-        .then("run `systemctl start appliance` there. If it is lost permanently")
-        .either(": ", ", remove it before you add another host: ")
-        .ctl(format!("member remove {}", member.name))
-        .either(", then add another host.", "")
-}
+    let text =
+        Message::from(format!("{} is not reachable ({}{failure}): ", member.name, contact(member, clock)))
+            .then("run `systemctl start appliance` there. If it is lost permanently")
+            .then(", remove it before you add another host: ")
+            .ctl(format!("member remove {}", member.name));
 
-/// Whether the operator gets advice about this member.
-pub(crate) fn has_problem(member: &MemberStatus, now: OffsetDateTime) -> bool {
-    !advice_member(member, now).is_empty()
+    Problem::new(ProblemKind::Unreachable, [&member.name], text)
 }
 
 /// Advice about the data, the enforcement, the certificate and the lag of one member.
-fn advice_member(member: &MemberStatus, now: OffsetDateTime) -> Vec<Message> {
+fn advice_member(member: &MemberStatus, now: Time) -> Vec<(ProblemKind, Message)> {
     let name = &member.name;
     let mut advice = Vec::new();
     if member.diverged {
-        advice.push(
-            Message::from(format!("The data of {name} differs from "))
-                .either("the leader's", "that of the other hosts")
+        advice.push((
+            ProblemKind::Diverged,
+            Message::from(format!("The data of {name} differs from that of the other hosts"))
                 .then(", so it serves no requests. It fetches a new copy automatically as soon as ")
-                .either("there is a quorum", "the cluster works")
-                .then(" without it; its log shows the progress."),
-        );
+                .then("the cluster works without it; its log shows the progress."),
+        ));
     }
 
     match &member.enforcement {
-        Some(state) if *state == Disarmed => advice.push(
+        Some(state) if *state == Disarmed => advice.push((
+            ProblemKind::Disarmed,
             Message::from(format!("{name} reports {state}, so it accepts all traffic. "))
                 .then("To close it, run there: ")
                 .shell("appliance arm"),
-        ),
+        )),
         // An alarm of the cluster already names all hosts that keep their last rules, and the command for them.
         Some(_) if member.host_state.as_ref().is_some_and(|state| state.has_gap(GapKind::LostChanges)) => {}
         Some(state) if *state != Enforcing && *state != Disabled && *state != OpenEnum::default() => {
-            let reported = format!("{name} reports {state}. For the reason: ");
             let problem = if *state == WaitingForSync {
                 format!("{name} is still waiting for the cluster's rules. If this lasts, run ")
             } else if *state == Failed {
                 format!("{name} cannot put its rules in force. For the reason: ")
             } else {
-                reported.clone()
+                format!("{name} reports {state}. For the reason: ")
             };
 
-            advice.push(Message::default().either(
-                format!("{reported}appliance ctl get nodereport {name} -o yaml"),
-                format!("{problem}`appliance status {name}`"),
-            ));
+            advice.push((ProblemKind::NotEnforced, Message::from(problem).mention(format!("status {name}"))));
         }
         _ => {}
     }
 
+    let now = OffsetDateTime::from_unix_timestamp(now.0.cast_signed()).unwrap_or(OffsetDateTime::UNIX_EPOCH);
     match certificate_left(member, now).map(|left| left.whole_days()) {
-        Some(days) if days < 0 => advice.push(Message::from(format!(
+        Some(days) if days < 0 => advice.push((ProblemKind::Certificate, Message::from(format!(
             "The certificate of {name} has expired by the clock of this host, which shows {}. If that is right, other members reject \
              {name}: set its clock, and check its log.",
             now.date()
-        ))),
-        Some(days) if days < CERTIFICATE_DAYS_MIN => advice.push(Message::from(format!(
+        )))),
+        Some(days) if days < CERTIFICATE_DAYS_MIN => advice.push((ProblemKind::Certificate, Message::from(format!(
             "The certificate of {name} expires in {days} days and was not renewed automatically. On {name}, check the clock with \
              `timedatectl`, and read `journalctl -u appliance`."
-        ))),
+        )))),
         _ => {}
     }
 
     if member.lags() && member.reachable {
         let lag = member.lag.unwrap_or(0);
-        advice.push(
-            Message::default()
-                .either(
-                    format!("{name} lags by {lag} log entries. "),
-                    format!("{name} is {lag} changes behind the other hosts. "),
-                )
-                .then("If this does not decrease, its disk or its network is too slow. ")
-                .either("To take it out of the quorum: ", "To stop it from voting: ")
-                .ctl(format!("member demote {name}")),
-        );
+        advice.push((ProblemKind::Lag, Message::from(format!("{name} is {lag} changes behind the other hosts. "))
+                .then("If this does not decrease, its disk or its network is too slow. To stop it from voting: ")
+                .ctl(format!("member demote {name}"))));
     }
     advice
 }
@@ -306,7 +265,10 @@ mod tests {
     use super::super::tests::{NOW, status};
 
     fn texts(status: &super::ClusterStatus) -> Vec<String> {
-        super::advice(status, NOW).iter().map(ToString::to_string).collect()
+        super::advice(status, false, super::Clock::relative(NOW))
+            .iter()
+            .map(|problem| problem.text.to_string())
+            .collect()
     }
 
     #[test]

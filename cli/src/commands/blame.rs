@@ -1,7 +1,7 @@
 //! `blame`: shows for each line of an object which change wrote it, with its author and reason.
 
 use appliance_resources::{ChangeOperation, Kind, ObjectChange, ResourceKey, Revision, RevisionSpec, yaml};
-use serde_json::Value;
+use serde_json::{Value, json};
 use similar::{DiffOp, TextDiff};
 
 use crate::args::Blame;
@@ -61,7 +61,9 @@ pub(crate) async fn run(args: &Blame, env: &mut Environment) -> Result<ExitStatu
         versions.push(Version { object: older, revision: None });
     }
     versions.reverse();
-    env.console.out(&table(&versions).render());
+    let table = table(&versions);
+    env.console.out(&table.render());
+    env.console.note_json(|| json!({"lines": table.data()}));
     Ok(ExitStatus::Success)
 }
 

@@ -1,5 +1,7 @@
 //! `completion`: prints a shell script that completes `appliance ctl` and `calicoctl`.
 
+use serde_json::json;
+
 use crate::args::Completion;
 use crate::completion;
 use crate::environment::Environment;
@@ -9,5 +11,6 @@ pub(crate) fn run(args: &Completion, env: &mut Environment) -> Result<ExitStatus
     let script = completion::script(&args.shell.to_string(), &["appliance", "calicoctl"])
         .ok_or("this shell is not supported")?;
     env.console.out(&script);
+    env.console.note_json(|| json!({"script": script}));
     Ok(ExitStatus::Success)
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use appliance_resources::compact::CollectMap;
 use appliance_resources::{FailureCause, Kind, Message, ResourceKey, yaml};
-use serde_json::Value;
+use serde_json::{Value, json};
 use similar::TextDiff;
 
 use crate::args::Diff;
@@ -28,6 +28,8 @@ use crate::write::writer::check_name;
 pub(crate) const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(args: &Diff, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    env.console.note_json(|| json!({"differences": []}));
+
     match &args.from {
         Some(from) => between_revisions(from, args.to.as_deref(), env).await,
         None => with_manifests(args, env).await,
@@ -63,7 +65,6 @@ async fn between_revisions(
         let read_both = async { Ok((texts(from).await?, texts(to).await?)) };
         let (before, after) = match read_both.await {
             Ok(both) => both,
-            Err(error) if error.is_unknown_kind(kind) => continue,
             Err(ClientError::Api(error)) if error.code == 410 && !Kind::POLICY.contains(&kind) => {
                 only_policy = true;
                 continue;
@@ -77,7 +78,7 @@ async fn between_revisions(
                 |objects: &BTreeMap<ResourceKey, String>| objects.get(target).cloned().unwrap_or_default();
             let names = [format!("{from}/{target}"), format!("{to}/{target}")];
             if let Some(text) = unified_diff(&names[0], &names[1], &text(&before), &text(&after)) {
-                env.console.out(&text);
+                print(env, target, &text);
                 status = ExitStatus::Differs;
             }
         }
@@ -104,7 +105,7 @@ async fn with_manifests(args: &Diff, env: &mut Environment) -> Result<ExitStatus
         match difference(&client, manifest, &manifests).await {
             Ok(None) => {}
             Ok(Some(text)) => {
-                env.console.out(&text);
+                print(env, &manifest.target, &text);
                 if status == ExitStatus::Success {
                     status = ExitStatus::Differs;
                 }
@@ -132,7 +133,9 @@ async fn with_manifests(args: &Diff, env: &mut Environment) -> Result<ExitStatus
     };
     for (target, stored) in &surplus {
         let before = yaml::write(&object::without_volatile_fields(stored.clone()));
-        env.console.out(
+        print(
+            env,
+            target,
             &unified_diff(&format!("live/{target}"), &format!("pruned/{target}"), &before, "")
                 .unwrap_or_default(),
         );
@@ -150,6 +153,13 @@ async fn with_manifests(args: &Diff, env: &mut Environment) -> Result<ExitStatus
         request.print_impact(env, &client).await?;
     }
     Ok(status)
+}
+
+fn print(env: &mut Environment, target: &ResourceKey, diff: &str) {
+    env.console.out(diff);
+    env.console.push_json("differences", || {
+        json!({"kind": target.kind.name(), "namespace": target.namespace, "name": target.name, "diff": diff})
+    });
 }
 
 /// Compares the stored object with the result of a dry run. A `resourceVersion` in the manifest can be that of another cluster, so it

@@ -1,7 +1,7 @@
 //! `explain`: describes a kind or one of its fields, as `kubectl explain` does. It reads the built-in OpenAPI schemas, and needs no node.
 
 use appliance_resources::{Kind, Message};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::args::Explain;
 use crate::commands::kind;
@@ -17,6 +17,7 @@ pub(crate) fn run(args: &Explain, env: &mut Environment) -> Result<ExitStatus, C
     let (word, path) = args.field.split_once('.').unwrap_or((&args.field, ""));
     let kind = kind(word)?;
     let definition = field_names::find(kind, path)?;
+    env.console.note_json(|| json!({"kind": kind.name(), "apiVersion": kind.api_version(), "field": path, "schema": definition}));
     env.console.out(&describe(kind, path, &definition, args.recursive));
 
     let main = ["spec", "status"].into_iter().find(|field| definition["properties"][field].is_object());

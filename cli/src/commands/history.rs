@@ -13,17 +13,15 @@ use crate::change_number::ChangeNumber;
 use crate::client::api_path::{object_path, with_query};
 use crate::commands::past::{Revisions, Subject, parse_time, revision_of};
 use crate::commands::{get, kind};
-use crate::console::printout::{OutputFormat, Printout};
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object::NamespaceFlags;
 use crate::output::Format;
-use crate::output::table::Table;
 use crate::response::decode;
 use crate::{fleet, views};
 
-/// The number of revisions without `--limit` and `--since`.
+/// The number of revisions without `--limit` and `--since`, except for a table in the plain style.
 const LIMIT: usize = 20;
 
 /// The argument that selects all blocks, unless a host has this name.
@@ -44,7 +42,7 @@ enum Age {
 }
 
 pub(crate) async fn run(args: &History, env: &mut Environment) -> Result<ExitStatus, CommandError> {
-    let format = Format::parse(&args.output)?;
+    let format = if env.console.take_json_flag() { Format::Json } else { Format::parse(&args.output)? };
     let is_table = matches!(format, Format::Table | Format::Wide);
     env.console.has_template = format.is_template();
 
@@ -54,35 +52,29 @@ pub(crate) async fn run(args: &History, env: &mut Environment) -> Result<ExitSta
         return show_one(number, args, &format, env).await;
     }
 
-    // People know only blocks. Scripts rely on getting only those of programs, unless they ask for `blocks`.
-    let is_for_person = is_table && env.console.will_show_view(OutputFormat::Table);
-    let blocks = if is_for_person { Subject::Blocks } else { Subject::Bans };
-
     let host = find_host(&args.words, env).await?;
     let subject = match &args.words[..] {
         _ if host.is_some() => Subject::Edits,
         // A table hides the bans. Other formats are for programs, which get the whole history.
         [] if is_table => Subject::Edits,
-        [word] if word == BLOCKS => Subject::Blocks(None),
-        [word] if word == "bans" => blocks(None),
-        [word] if word.parse::<IpAddr>().is_ok() => blocks(word.parse().ok()),
+        [word] if word == BLOCKS || word == "bans" => Subject::Blocks(None),
+        [word] if word.parse::<IpAddr>().is_ok() => Subject::Blocks(word.parse().ok()),
         words => parse_subject(words, args.namespace.as_deref())?,
     };
     let since = match &args.since {
         Some(text) => Some(Since::parse(text, env).await?),
         None => None,
     };
-    let limit = args.limit.unwrap_or(if since.is_some() { usize::MAX } else { LIMIT });
+    let lists_all = since.is_some() || (is_table && env.console.screen().is_plain);
+    let limit = args.limit.unwrap_or(if lists_all { usize::MAX } else { LIMIT });
     let client = env.client()?;
     let (mut history, mut revisions) = (Revisions::new(&client, &subject), Vec::new());
 
     // The view shows commands. A user who names a kind works with YAML, and gets the table of objects instead.
-    let subject_has_view = is_table && matches!(subject, Subject::Edits | Subject::Blocks(_));
-    let shows_view = subject_has_view && is_for_person;
+    let shows_view = is_table && (args.commands || matches!(subject, Subject::Edits | Subject::Blocks(_)));
     let hides_bookkeeping =
         shows_view && format == Format::Table && matches!(subject, Subject::Edits) && args.author.is_none();
-    history.with_commands = args.commands || !is_table || shows_view;
-    history.with_all_commands = shows_view;
+    history.with_commands = !is_table || shows_view;
     history.is_stale = args.stale;
     history.host = host;
     history.search.clone_from(&args.search);
@@ -108,19 +100,6 @@ pub(crate) async fn run(args: &History, env: &mut Environment) -> Result<ExitSta
         }
     }
 
-    // An older node ignores the parameter, and would return the changes of all hosts.
-    if history.host.is_some() && client.has_version_below([0, 6]) {
-        return Err(Message::from(
-            "this node is too old to select the changes of a host; upgrade it, or use ",
-        )
-        .mention("history --search HOST")
-        .into());
-    }
-
-    if matches!(subject, Subject::Blocks(_)) && client.has_version_below([0, 7]) {
-        env.console.warn("this node is too old to select all blocks, so the list has only those with --by");
-    }
-
     let has_older = revisions.len() > limit;
     revisions.truncate(limit);
 
@@ -130,19 +109,12 @@ pub(crate) async fn run(args: &History, env: &mut Environment) -> Result<ExitSta
         viewed.iter_mut().for_each(|revision| views::history::put_matches_first(&mut revision.spec, search));
     }
 
-    let text = match args.commands && is_table {
-        true => table_of_commands(&revisions),
-        false => get::render_list(&format, Kind::Revision, revisions)?,
-    };
-
-    let is_wide = format == Format::Wide;
-    let printout = Printout::default()
-        .for_pipe(|| text)
-        .for_terminal(|screen| {
-            views::history::render(screen, &viewed, history.current, env.now.into(), is_wide)
-        })
-        .without_view_if(!subject_has_view);
-    env.console.print(printout);
+    if shows_view {
+        let (screen, is_wide) = (env.console.screen(), format == Format::Wide);
+        env.console.show(views::history::render(screen, &viewed, history.current, env.clock(), is_wide));
+    } else {
+        env.console.out(&get::render_list(&format, Kind::Revision, revisions)?);
+    }
 
     if let Some(search) = &args.search
         && shows_view
@@ -172,9 +144,7 @@ async fn show_one(
     let path = object_path(&ResourceKey::global(Kind::Revision, number.to_string()));
 
     let is_table = matches!(format, Format::Table | Format::Wide);
-    let shows_view = is_table && env.console.will_show_view(OutputFormat::Table);
-    let query =
-        [("resourceVersion", args.stale.then_some("0")), ("allCommands", shows_view.then_some("true"))];
+    let query = [("resourceVersion", args.stale.then_some("0")), ("allCommands", Some("true"))];
     let path = with_query(&path, &query);
 
     let object = client.get(&path).await.map_err(|error| match error {
@@ -193,10 +163,7 @@ async fn show_one(
     }
 
     let revision = read_revision(&object);
-    let printout = Printout::default()
-        .for_pipe(|| table_of_commands(&[object]))
-        .for_terminal(|screen| views::history::of_one(screen, &revision, &args.words[0], env.now.into()));
-    env.console.print(printout);
+    env.console.show(views::history::of_one(env.console.screen(), &revision, &args.words[0], env.clock()));
     Ok(ExitStatus::Success)
 }
 
@@ -209,7 +176,9 @@ async fn find_host(words: &[String], env: &mut Environment) -> Result<Option<Str
 
     // A word with a slash is an object only if it begins with a kind, unlike `5432/tcp` and `192.0.2.0/24`.
     let start = word.split_once('/').map_or(word.as_str(), |(start, _)| start);
-    let Err(as_kind) = kind(start) else { return Ok(None) };
+    if kind(start).is_ok() {
+        return Ok(None);
+    }
 
     let name = word.to_lowercase();
     if fleet::hosts(&env.client()?).await?.contains_key(&name) {
@@ -219,19 +188,13 @@ async fn find_host(words: &[String], env: &mut Environment) -> Result<Option<Str
         return Ok(None);
     }
 
-    let for_people = format!(
-        "no host has the name {word}. To search for this text: `appliance history --search {}`",
-        quoted(word)
-    );
-    Err(Message::default().either(as_kind.to_string(), for_people).into())
+    let problem =
+        Message::from(format!("no host and no kind has the name {word}. To search for this text: "));
+    Err(problem.mention(format!("history --search {}", quoted(word))).into())
 }
 
-/// Decodes a revision, and sets `is_join` for a node up to 0.5.0. Such a node marks a join only by the text of its action, and the view
-/// would hide an unmarked one.
 fn read_revision(object: &Value) -> Revision {
-    let mut revision: Revision = decode(object).unwrap_or_default();
-    revision.spec.is_join |= revision.spec.action.starts_with("joined as member");
-    revision
+    decode(object).unwrap_or_default()
 }
 
 impl Since {
@@ -254,27 +217,6 @@ impl Since {
         };
         if is_wanted { Age::Wanted } else { Age::Older }
     }
-}
-
-/// The table for `--commands`, with one row for each command of a revision.
-fn table_of_commands(revisions: &[Value]) -> String {
-    let mut rows = Vec::new();
-    for Revision { metadata, spec } in revisions.iter().filter_map(|object| decode(object).ok()) {
-        let mut commands = if spec.commands.is_empty() { vec![spec.summary()] } else { spec.commands };
-        let person = if spec.person.is_empty() { "-".to_owned() } else { spec.person };
-        rows.push(vec![metadata.name, spec.time, spec.author, person, commands.remove(0), spec.reason]);
-        for command in commands {
-            rows.push(vec![
-                String::new(),
-                String::new(),
-                String::new(),
-                String::new(),
-                command,
-                String::new(),
-            ]);
-        }
-    }
-    Table::new(&["REVISION", "TIME", "AUTHOR", "PERSON", "COMMAND", "REASON"], rows).render()
 }
 
 /// Reads `KIND`, `KIND NAME` or `KIND/NAME`.

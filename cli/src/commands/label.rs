@@ -60,9 +60,11 @@ pub(crate) async fn run(args: &Label, env: &mut Environment) -> Result<ExitStatu
     let changes = |objects: &[Labelled]| Vec::from_iter(objects.iter().map(|object| object.change.clone()));
     let plan_request = PlanRequest::of(changes(&objects));
     let is_offline = args.write.dry_run == Some(DryRun::Client);
+    // With a kind, this is the command of calicoctl, whose output in a pipe has no plan.
     if !args.impact
         && !is_offline
-        && let Some(planned) = plan_request.for_terminal(env, &client).await
+        && (request.kind_word.is_none() || !env.console.screen().is_plain)
+        && let Some(planned) = plan_request.for_view(env, &client).await
         && !planned.plan.is_empty()
     {
         planned.show_as_paragraph(env, PlanView::default());
@@ -73,7 +75,7 @@ pub(crate) async fn run(args: &Label, env: &mut Environment) -> Result<ExitStatu
     }
 
     if args.impact {
-        env.console.expect_plan();
+        env.console.omits_plan_warnings = true;
         gate::examine(env, &client, Objects::Updates(&changes(&objects))).await?;
         client.outcome().record().changed =
             objects.iter().any(|object| object.change.object != object.stored);
@@ -237,8 +239,9 @@ impl<'a> Request<'a> {
                 success_message(&object.what, key, *change, &object.stored),
                 dry_run_suffix(args.write.dry_run)
             );
-            let for_people = match (change, is_dry_run) {
-                _ if self.kind != Kind::Node => done.clone(),
+            let text = match (change, is_dry_run) {
+                // A command that names the kind is one of calicoctl.
+                _ if self.kind_word.is_some() => done,
                 (LabelChange::Set { value, .. }, false) => format!("Set {key}={value} on {}\n", object.name),
                 (LabelChange::Set { value, .. }, true) => {
                     format!("Would set {key}={value} on {}\n", object.name)
@@ -246,7 +249,7 @@ impl<'a> Request<'a> {
                 (LabelChange::Remove, false) => format!("Removed the label {key} from {}\n", object.name),
                 (LabelChange::Remove, true) => format!("Would remove the label {key} from {}\n", object.name),
             };
-            env.console.say_either(&done, &for_people);
+            env.console.say(text);
         }
     }
 }

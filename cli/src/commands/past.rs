@@ -39,8 +39,6 @@ pub(crate) async fn find_revision(
     let list = list_revisions(client, &[("limit", Some("1")), ("until", Some(&until))]).await?;
     let found: Option<Revision> = object::items(&list).first().map(decode).transpose()?;
     let found = found.and_then(|revision| Some((revision.metadata.name.parse().ok()?, revision.spec.time)));
-    // An older member ignores the parameter.
-    let found = found.filter(|(_, made)| parse_time(made, env.now).is_ok_and(|made| made <= time));
     let (number, made) = found.ok_or_else(|| format!("the history has no change until {until}"))?;
     env.console.err(format!("Using revision {number} of {made}.\n"));
     Ok(number)
@@ -54,8 +52,8 @@ pub(crate) async fn revision_of(
 ) -> Result<u64, CommandError> {
     match number {
         ChangeNumber::Full(revision) => Ok(revision),
-        // A script never sees the short form, so it means the whole number.
-        ChangeNumber::SixDigits(digits) if env.console.screen().is_none() => Ok(digits),
+        // The plain style has no short form, so it means the whole number.
+        ChangeNumber::SixDigits(digits) if env.console.screen().is_plain => Ok(digits),
         ChangeNumber::SixDigits(digits) => {
             let Some(listed) = listed_with(client, digits).await else { return Ok(digits) };
 
@@ -118,9 +116,7 @@ pub(crate) enum Subject {
     All,
     /// All changes except bans, which are the blocks that programs such as fail2ban add.
     Edits,
-    /// The bans of one address, or all.
-    Bans(Option<IpAddr>),
-    /// The same, together with the blocks that people have added.
+    /// The blocks of one address, or all.
     Blocks(Option<IpAddr>),
     Kind(Kind),
     Object(ResourceKey),
@@ -132,12 +128,10 @@ pub(crate) struct Revisions<'a> {
     field_selector: Option<String>,
     /// The query parameter `bans`: `none`, `only`, or an address.
     bans: Option<String>,
-    /// The query parameter `allBlocks`. An older node ignores it, and selects only the bans.
+    /// The query parameter `allBlocks`. Without it, `bans` selects only the blocks of programs.
     all_blocks: bool,
     /// Whether each revision has its commands. For these, the node reads its objects.
     pub(crate) with_commands: bool,
-    /// Whether even a large revision has all its commands.
-    pub(crate) with_all_commands: bool,
     /// Whether the node reads its own copy, which needs no quorum.
     pub(crate) is_stale: bool,
     /// The host that each revision must concern.
@@ -158,14 +152,14 @@ impl Revisions<'_> {
     pub(crate) fn new<'a>(client: &'a Client, subject: &Subject) -> Revisions<'a> {
         let field_selector = match subject {
             Subject::All | Subject::Edits => None,
-            Subject::Bans(_) | Subject::Blocks(_) => Some(format!("spec.changes={}", Kind::GlobalNetworkSet)),
+            Subject::Blocks(_) => Some(format!("spec.changes={}", Kind::GlobalNetworkSet)),
             Subject::Kind(kind) => Some(format!("spec.changes={kind}")),
             Subject::Object(key) => Some(format!("spec.changes={}/{}", key.kind, key.full_name())),
         };
         let bans = match subject {
             Subject::Edits => Some("none".to_owned()),
-            Subject::Bans(None) | Subject::Blocks(None) => Some("only".to_owned()),
-            Subject::Bans(Some(address)) | Subject::Blocks(Some(address)) => Some(address.to_string()),
+            Subject::Blocks(None) => Some("only".to_owned()),
+            Subject::Blocks(Some(address)) => Some(address.to_string()),
             Subject::All | Subject::Kind(_) | Subject::Object(_) => None,
         };
         Revisions {
@@ -174,7 +168,6 @@ impl Revisions<'_> {
             bans,
             all_blocks: matches!(subject, Subject::Blocks(_)),
             with_commands: false,
-            with_all_commands: false,
             is_stale: false,
             host: None,
             search: None,
@@ -198,7 +191,7 @@ impl Revisions<'_> {
                 ("resourceVersion", (self.is_stale && token.is_empty()).then_some("0")),
                 ("bans", self.bans.as_deref()),
                 ("allBlocks", self.all_blocks.then_some("true")),
-                ("allCommands", self.with_all_commands.then_some("true")),
+                ("allCommands", self.with_commands.then_some("true")),
                 ("host", self.host.as_deref()),
                 ("search", self.search.as_deref()),
                 ("audit", self.field_selector.is_none().then_some("true")),

@@ -121,7 +121,6 @@ pub(super) async fn find(
     for kind in Kind::ALL.iter().copied().filter(|kind| kind.is_stored() && !KEPT.contains(kind)) {
         let path = collection_path(kind, input.namespace.as_deref().filter(|_| kind.namespaced()));
         let list = match client.get(&with_query(&path, &[("labelSelector", Some(labels))])).await {
-            Err(error) if error.is_unknown_kind(kind) => continue,
             list => list?,
         };
         let stored = object::items(&list).iter().map(|item| (object::key(kind, item), item));

@@ -26,7 +26,7 @@ pub(super) async fn run(
 
     while !env.console.is_closed() {
         // The user can resize the window between two rounds.
-        let rows = env.console.screen().and(terminal::rows());
+        let rows = terminal::rows().filter(|_| !env.console.screen().is_plain);
         if rows.is_some() {
             env.console.screens = terminal::screens(None);
             env.console.begin_frame();
@@ -45,6 +45,7 @@ pub(super) async fn run(
 
         match rows {
             Some(rows) => draw(env, rows),
+            None if env.console.is_json() => env.console.flush_json(),
             None => env.console.out("\n"),
         }
         tokio::time::sleep(PAUSE_MIN.max(started.elapsed() * PAUSE_PER_WORK)).await;

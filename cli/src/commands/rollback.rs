@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use appliance_planner::rollback;
 use appliance_resources::command::{CommandSpec, CommandStatus, ObjectName, RollbackSpec};
 use appliance_resources::{Kind, Message, Revision};
 
@@ -13,7 +12,6 @@ use crate::client::Client;
 use crate::commands::firewall::send::{PendingCommand, if_given};
 use crate::commands::kind;
 use crate::commands::past::{self, Revisions, Subject};
-use crate::console::printout::Printout;
 use crate::enforcement::wait;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
@@ -22,7 +20,6 @@ use crate::output::printable;
 use crate::response::decode;
 use crate::views;
 use crate::views::plan::PlanView;
-use crate::views::words::since;
 use crate::write::gate::{self, Choice, Passage, Session, WriteKind};
 
 /// The prefix of the author of a change that a node has made by itself.
@@ -31,24 +28,19 @@ const SYSTEM: &str = "system:";
 /// The duration of the trial without `--confirm`.
 const TRIAL: Duration = Duration::from_secs(60);
 
-/// How a change is printed: `undo` shows commands, and `rollback` names objects, because scripts read them.
+/// The command that the user has typed. `rollback --undo` always makes a trial, unlike `undo`.
 #[derive(Clone, Copy, PartialEq)]
-enum Shown {
-    Objects,
-    Commands,
+enum Verb {
+    Rollback,
+    Undo,
 }
 
 pub(crate) async fn run(args: &Rollback, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let only = args.only.iter().map(|text| parse_name(text, args)).collect::<Result<Vec<_>, _>>()?;
     let client = env.client()?;
     let revision = past::find_revision(&client, &args.revision, env).await?;
-    restore(
-        RollbackSpec { revision, only: if_given(&only), undo: args.undo },
-        &args.restore,
-        Shown::Objects,
-        env,
-    )
-    .await
+    let spec = RollbackSpec { revision, only: if_given(&only), undo: args.undo };
+    restore(spec, &args.restore, Verb::Rollback, env).await
 }
 
 pub(crate) async fn undo(args: &Undo, env: &mut Environment) -> Result<ExitStatus, CommandError> {
@@ -56,7 +48,7 @@ pub(crate) async fn undo(args: &Undo, env: &mut Environment) -> Result<ExitStatu
         Some(number) => past::revision_of(&env.client()?, number, env).await?,
         None => last_change(&env.client()?, env, &args.restore).await?,
     };
-    restore(RollbackSpec { revision, only: None, undo: true }, &args.restore, Shown::Commands, env).await
+    restore(RollbackSpec { revision, only: None, undo: true }, &args.restore, Verb::Undo, env).await
 }
 
 /// The last change of policy by a user. Bans, downloads of lists, joins and ends of timed rules are no such changes.
@@ -70,10 +62,11 @@ async fn last_change(
 
     // The newest administrative action, such as a join, that comes after the change. `undo` cannot take it back.
     let mut later_action = None;
+    let clock = env.clock();
     while let Some(revision) = history.next().await? {
         let Revision { metadata, spec } = decode(&revision)?;
         let is_by_user = !spec.author.starts_with(SYSTEM);
-        let who = || format!("by {} ({})", views::history::who(&spec), since(&spec.time, env.now.into()));
+        let who = || format!("by {} ({})", views::history::who(&spec), clock.since(&spec.time));
 
         if !spec.action.is_empty() {
             if later_action.is_none() && (is_by_user || spec.is_join) {
@@ -124,7 +117,7 @@ fn check_skipped_action(
 async fn restore(
     spec: RollbackSpec,
     flags: &RestoreFlags,
-    shown: Shown,
+    verb: Verb,
     env: &mut Environment,
 ) -> Result<ExitStatus, CommandError> {
     let RollbackSpec { revision, undo, .. } = spec;
@@ -140,8 +133,6 @@ async fn restore(
         );
     }
 
-    // Send a reason, because an older node does not know that the change is a rollback.
-    env.default_reason(rollback::reason(revision, undo));
     let spec = CommandSpec { rollback: Some(spec), show_objects: flags.impact, ..CommandSpec::default() };
     let mut command = PendingCommand::new(env, spec)?;
     let is_wide = false;
@@ -151,7 +142,9 @@ async fn restore(
             return say_unchanged(env, revision, undo);
         }
 
-        print_difference(env, status, &heading(revision, undo, is_dry_run), shown);
+        let heading = heading(revision, undo, is_dry_run);
+        env.console.outcome().note_preview(&status.difference.join("\n"));
+        env.console.show(views::change::difference(env.console.screen(), Some(&heading), status));
         if let Some(plan) = &plan {
             env.console.out("\n");
             plan.show_as_paragraph(env, PlanView { is_past: !is_dry_run, ..PlanView::default() });
@@ -160,7 +153,7 @@ async fn restore(
 
     // The gate can let a plain `undo` at a terminal pass without a trial.
     let mut kind = WriteKind::Restore;
-    let is_plain_undo = shown == Shown::Commands && !is_dry_run && !flags.now && !flags.asks_for_trial();
+    let is_plain_undo = verb == Verb::Undo && !is_dry_run && !flags.now && !flags.asks_for_trial();
     if is_plain_undo && plan.is_some() {
         let changes = command.changes().await?;
         kind = gate::kind_of_undo(env, &command.client, changes).await;
@@ -189,10 +182,7 @@ async fn restore(
     let mut written_revision = 0;
     if status.changed == Some(true) {
         let verb = if undo { "Undid" } else { "Restored" };
-        env.console.say_either(
-            &format!("{verb} revision {revision} as revision {}.\n", status.revision),
-            format!("{verb} change {revision}. This is change {}.\n", status.revision),
-        );
+        env.console.say(format!("{verb} change {revision}. This is change {}.\n", status.revision));
         written_revision = status.revision;
     }
     let waiting = WriteFlags { wait: flags.wait, timeout: flags.timeout, ..WriteFlags::default() };
@@ -210,41 +200,15 @@ fn heading(revision: u64, is_undo: bool, is_dry_run: bool) -> String {
     format!("{verb} change {revision}:")
 }
 
-fn print_difference(env: &mut Environment, status: &CommandStatus, heading: &str, shown: Shown) {
-    // An older node sends no difference.
-    let has_difference = !status.difference.is_empty();
-    let lines =
-        if shown == Shown::Commands && has_difference { &status.difference } else { &status.messages };
-
-    let outcome = env.console.outcome();
-    let text = || {
-        let text: String = lines.iter().map(|line| printable(line) + "\n").collect();
-        outcome.note_preview(&text);
-        text
-    };
-
-    let printout = Printout::default()
-        .for_pipe(text)
-        .for_terminal(|screen| views::change::difference(screen, Some(heading), status))
-        .without_view_if(!has_difference);
-    env.console.print(printout);
-}
-
 fn say_unchanged(env: &mut Environment, revision: u64, is_undo: bool) {
-    let (in_pipe, for_people) = if is_undo {
-        (
-            format!("Nothing to do: no change of policy in revision {revision} is left to undo.\n"),
-            format!("Nothing to do: nothing of change {revision} is left to undo.\n"),
-        )
+    let text = if is_undo {
+        format!("Nothing to do: nothing of change {revision} is left to undo.\n")
     } else {
-        (
-            format!("Nothing to do: the policy is that of revision {revision}.\n"),
-            format!("Nothing to do: the rules are as they were after change {revision}.\n"),
-        )
+        format!("Nothing to do: the rules are as they were after change {revision}.\n")
     };
 
-    env.console.outcome().note_preview(&for_people);
-    env.console.say_either(&in_pipe, for_people);
+    env.console.outcome().note_preview(&text);
+    env.console.say(text);
 }
 
 /// Reads `KIND/NAME`.

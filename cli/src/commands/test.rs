@@ -8,6 +8,7 @@ use appliance_analysis::tracer::PreparedPolicy;
 use appliance_protocol::queries::test_run::TestRunRequest;
 use appliance_resources::ReportedAddresses;
 use appliance_resources::expiry::Time;
+use serde_json::json;
 
 use crate::args::{Test, TestFormat};
 use crate::environment::Environment;
@@ -32,11 +33,13 @@ pub(crate) async fn run(args: &Test, env: &mut Environment) -> Result<ExitStatus
             format!("{place} has no PolicyTest; `appliance explain policytest` describes this kind").into()
         );
     }
+    let has_passed = cases.iter().all(|case| case.passed);
+    env.console.note_json(|| json!({"passed": has_passed, "cases": cases}));
     env.console.out(&match args.output {
         TestFormat::Text => test_report::text(&cases),
         TestFormat::Junit => test_report::junit(&cases),
     });
-    Ok(if cases.iter().all(|case| case.passed) { ExitStatus::Success } else { ExitStatus::TestFailed })
+    Ok(if has_passed { ExitStatus::Success } else { ExitStatus::TestFailed })
 }
 
 /// Evaluates the tests in the manifests against the other objects in them.

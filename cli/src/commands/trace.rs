@@ -14,19 +14,20 @@ use appliance_resources::Message;
 use appliance_resources::packet::live_trace::DURATION_MAX;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::services::protocol_number;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::args::Trace;
+use crate::args::{Trace, TraceFormat};
 use crate::client::Client;
 use crate::commands::past;
-use crate::console::printout::{OutputFormat, Printout};
+use crate::console::printout::OutputFormat;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::facts::trace::not_enforced;
-use crate::output::{live_trace, printable, trace};
+use crate::output::{live_trace, trace};
 use crate::response::decode;
 use crate::services::Services;
+use crate::views::page::Page;
 use crate::views::trace::{self as view, Asked};
 use crate::write::writer::check_offline;
 use crate::{fleet, manifest};
@@ -49,35 +50,34 @@ pub(crate) async fn run(args: &Trace, env: &mut Environment) -> Result<ExitStatu
     }
 
     let has_labels = from.contains('=') || to.contains('=');
+    let format = if env.console.is_json() { OutputFormat::Json } else { args.output.into() };
     let mut verdicts = Vec::new();
     let mut results = Vec::new();
     for (from, to) in &pairs {
         let request = TraceRequest { from: from.clone(), to: to.clone(), ..request.clone() };
-        let mut answer =
+        let answer =
             client.query(&request.with_json_response()).await.map_err(|error| explain(args, error))?;
 
-        // In a pipe, only this line tells the pairs apart.
-        let heading = if has_labels { format!("From {from} to {to}:\n") } else { String::new() };
-        if args.live {
-            let status: LiveTraceStatus = decode(&answer)?;
-            let printout = Printout::in_format(args.output.into())
-                .for_pipe(|| heading + &live_trace::render(&status))
-                .pipe_warnings(obstacles(&status.remarks))
-                .for_terminal(|screen| view::render_live(screen, &status));
-            env.console.print(printout);
-            verdicts.push(status.verdict);
-        } else {
-            let status = decode(&answer)?;
-            print(args, env, &status, heading, from, to);
-            verdicts.push(status.answer.verdict);
-            omit_lagging(&mut answer);
+        // The wide form does not name its ends, so only this line tells the pairs apart.
+        if has_labels && format.is_wide() {
+            env.console.out(&format!("From {from} to {to}:\n"));
         }
+        verdicts.push(if args.live {
+            print_live(env, format, decode(&answer)?)
+        } else {
+            let question = Question::new(from, to).ok();
+            let service = question.map(|question| (question.message.protocol, question.message.port));
+            print(env, format, decode(&answer)?, &Asked { from, to, service, each_rule: args.rules })
+        });
         results.push(json!({"from": from, "to": to, "status": answer}));
     }
 
     // The form of the result must not depend on how many hosts have a label today.
     let data = if has_labels { json!(results) } else { results.pop().unwrap_or_default()["status"].take() };
-    env.console.print(Printout::in_format(args.output.into()).data(|| data));
+    if format.is_data() {
+        env.console.take_json_flag();
+        env.console.print(format, || data, Page::new);
+    }
 
     // Several pairs have a verdict as their exit status only if they all agree.
     verdicts.dedup();
@@ -162,47 +162,56 @@ pub(crate) async fn pairs(
     Ok(ends[0].iter().flat_map(|from| ends[1].iter().map(move |to| (from.clone(), to.clone()))).collect())
 }
 
-/// Removes the field `lagging`, which only the printers need. The JSON for scripts keeps the fields of earlier releases.
-fn omit_lagging(status: &mut Value) {
-    if let Some(fields) = status.as_object_mut() {
-        fields.retain(|name, _| name != "lagging");
+/// Prints one answer, and returns its verdict. JSON and YAML have all answers in one document, which the caller prints.
+fn print(
+    env: &mut Environment,
+    format: OutputFormat,
+    mut status: TraceStatus,
+    asked: &Asked<'_>,
+) -> Option<OpenEnum<Verdict>> {
+    if format == OutputFormat::Table {
+        env.console.show(view::render(env.console.screen(), &status, asked));
+        return status.answer.verdict;
     }
+
+    if format.is_wide() {
+        env.console.out(&trace::render(&status));
+    }
+    // A script often traces just after its change, or at a node that only serves as a test, so these hosts get no warning.
+    status
+        .lagging
+        .retain(|host| !matches!(host.cause, LagCause::Behind | LagCause::Unknown | LagCause::Disabled));
+    not_enforced(&status.lagging).into_iter().for_each(|warning| env.console.warn(warning));
+    warn_of_obstacles(env, &status.answer.remarks);
+    status.answer.verdict
 }
 
-/// Prints the text of one answer. JSON and YAML have all answers in one document.
-fn print(args: &Trace, env: &mut Environment, status: &TraceStatus, heading: String, from: &str, to: &str) {
-    let format = OutputFormat::from(args.output);
-    let question = Question::new(from, to).ok();
-    let service = question.map(|question| (question.message.protocol, question.message.port));
-    let asked = Asked { from, to, service, each_rule: args.rules };
-
-    // Do not warn of hosts that are merely behind, unknown or disabled. A script often traces just after its change, or at a node that only
-    // serves as a test.
-    let mut lagging = status.lagging.clone();
-    lagging.retain(|host| !matches!(host.cause, LagCause::Behind | LagCause::Unknown | LagCause::Disabled));
-
-    let printout = Printout::in_format(format)
-        .for_pipe(|| heading + &trace::render(status))
-        .pipe_warnings(not_enforced(&lagging))
-        .pipe_warnings(obstacles(&status.answer.remarks))
-        .for_terminal(|screen| view::render(screen, status, &asked));
-    env.console.print(printout);
-
-    if format.is_data() {
-        not_enforced(&lagging).into_iter().for_each(|warning| env.console.warn(warning));
+/// The same for `--live`.
+fn print_live(
+    env: &mut Environment,
+    format: OutputFormat,
+    status: LiveTraceStatus,
+) -> Option<OpenEnum<Verdict>> {
+    if format == OutputFormat::Table {
+        env.console.show(view::render_live(env.console.screen(), &status));
+    } else if format.is_wide() {
+        env.console.out(&live_trace::render(&status));
+        warn_of_obstacles(env, &status.remarks);
     }
+    status.verdict
 }
 
-/// The remarks about other reasons why the connection can fail. They become warnings, because the text in a pipe has only the verdict of
-/// the firewall.
-fn obstacles(remarks: &[Remark]) -> impl Iterator<Item = String> {
-    remarks.iter().filter(|remark| remark.kind.is_obstacle()).map(|remark| printable(&remark.text))
+/// Warns of other reasons why the connection can fail, because the verdict describes only our rules.
+fn warn_of_obstacles(env: &mut Environment, remarks: &[Remark]) {
+    for remark in remarks.iter().filter(|remark| remark.kind.is_obstacle()) {
+        env.console.warn(&remark.text);
+    }
 }
 
 /// Builds the request from the flags. The caller fills in the client and the server.
 fn request(args: &Trace, env: &mut Environment) -> Result<TraceRequest, CommandError> {
-    // The view for people needs the command of each rule.
-    let is_view = env.console.will_show_view(args.output.into()) && !args.live;
+    // The view needs the command of each rule.
+    let is_view = args.output == TraceFormat::Text && !args.live;
 
     let mut request = TraceRequest {
         interface: args.interface.clone(),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use appliance_resources::{Kind, Message, ResourceKey};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::args::Version;
 use crate::client::Client;
@@ -13,11 +13,20 @@ use crate::environment::Environment;
 use crate::error::cause;
 use crate::exit::{CommandError, ExitStatus};
 
+/// The version of the node that answers, and the type in ClusterInformation.
+#[derive(PartialEq)]
+struct Cluster {
+    version: String,
+    kind: String,
+}
+
 pub(crate) async fn run(args: &Version, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let poll = args.poll.as_deref().map(poll_interval).transpose()?;
     env.console.out(&format!("Client Version:    v{}\n", env!("CARGO_PKG_VERSION")));
     let commit = env.commit;
     env.console.out(&format!("Git commit:        {commit}\n"));
+    let own = json!({"version": env!("CARGO_PKG_VERSION"), "commit": commit});
+    env.console.note_json(|| own.clone());
     if args.client {
         return Ok(ExitStatus::Success);
     }
@@ -31,16 +40,16 @@ pub(crate) async fn run(args: &Version, env: &mut Environment) -> Result<ExitSta
         }
     };
     let Some(pause) = poll else {
-        let text = cluster_version(&client).await.map_err(CommandError::from)?;
-        env.console.out(&text);
+        print(env, &cluster_version(&client).await?);
         return Ok(ExitStatus::Success);
     };
-    let mut last = String::new();
+    let mut last = None;
     while !env.console.is_closed() {
         match cluster_version(&client).await {
-            Ok(text) if text != last => {
-                env.console.out(&text);
-                last = text;
+            Ok(cluster) if last.as_ref() != Some(&cluster) => {
+                env.console.note_json(|| own.clone());
+                print(env, last.insert(cluster));
+                env.console.flush_json();
             }
             Ok(_) => {}
             Err(error) => env.console.err(error.then("\n")),
@@ -50,8 +59,12 @@ pub(crate) async fn run(args: &Version, env: &mut Environment) -> Result<ExitSta
     Ok(ExitStatus::Success)
 }
 
-/// The version of the node that answers and the type in ClusterInformation, or the error message.
-async fn cluster_version(client: &Client) -> Result<String, Message> {
+fn print(env: &mut Environment, Cluster { version, kind }: &Cluster) {
+    env.console.out(&format!("Cluster Version:   {version}\nCluster Type:      {kind}\n"));
+    env.console.note_json(|| json!({"clusterVersion": version.trim_start_matches('v'), "clusterType": kind}));
+}
+
+async fn cluster_version(client: &Client) -> Result<Cluster, Message> {
     let target = ResourceKey::global(Kind::ClusterInformation, "default");
     let failed = |error| {
         Message::from("unable to retrieve Cluster Version or Type: ").then(cause("get", &target, &error))
@@ -66,7 +79,7 @@ async fn cluster_version(client: &Client) -> Result<String, Message> {
     let version = text(&server, "/gitVersion");
     let version = version.split_once("-appliance.").map_or(version.clone(), |(_, own)| format!("v{own}"));
     let kind = text(&information, "/spec/clusterType");
-    Ok(format!("Cluster Version:   {version}\nCluster Type:      {kind}\n"))
+    Ok(Cluster { version, kind })
 }
 
 fn poll_interval(text: &str) -> Result<Duration, CommandError> {

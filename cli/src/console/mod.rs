@@ -5,8 +5,8 @@
 //! each text once. If the reader closes the output (`ctl get -w | head`), the console remembers it and the command ends
 //! without an error.
 //!
-//! A command hands over its result as a [`printout::Printout`], and the console chooses its form: a view if a person reads standard
-//! output, and otherwise the text for scripts. Standard error always has the words for people, and is wrapped on a terminal.
+//! A terminal and a pipe get the same words, each in the style of its [`Screen`]. With `--json`, standard output gets only the fields that the
+//! command has noted.
 //!
 //! [`progress`] is the line that a terminal shows during a wait, [`outcome`] collects the result for `--json`, and [`logging`] prints the
 //! lines of `--log-level`. A long view goes to the [`pager`].
@@ -24,10 +24,10 @@ use std::io::{self, IsTerminal, Write};
 use appliance_resources::Message;
 use appliance_resources::command::{CommandWarning, WarningReason};
 use appliance_resources::message::Flag;
+use serde_json::Value;
 
-use crate::console::outcome::{Outcome, WayBack};
+use crate::console::outcome::{JsonResult, Outcome, WayBack};
 use crate::console::pager::Pager;
-use crate::console::printout::Printout;
 use crate::console::progress::Progress;
 use crate::exit::{CommandError, ExitStatus};
 use crate::facts::lagging;
@@ -52,13 +52,15 @@ pub(crate) struct Console {
     warnings: Warnings,
     progress: Progress,
     outcome: Outcome,
-    /// Whether standard output goes into the outcome.
-    collects_output: bool,
+    /// With `--json`, the type of the result. The text for standard output then goes into the outcome.
+    json: Option<JsonResult>,
     /// Standard output is a terminal.
     pub(crate) terminal: bool,
     pub(crate) screens: Screens,
     /// Whether the user's Go template writes the result. A pipe gets the control characters of the template itself, such as a separator.
     pub(crate) has_template: bool,
+    /// Whether standard output is kept for JSON or YAML, so that a plan must not appear there.
+    pub(crate) has_data: bool,
     /// Only a command that shows one view and ends has a pager.
     pub(crate) pager: Option<Pager>,
     /// While a watch prepares its next screen (a *frame*), both streams go here.
@@ -74,13 +76,12 @@ pub(crate) struct Console {
 /// What the two streams can show.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Screens {
-    /// `None` if standard output has the form for programs.
-    pub(crate) out: Option<Screen>,
+    pub(crate) out: Screen,
     pub(crate) err: Screen,
 }
 
 impl Screens {
-    const PIPES: Screens = Screens { out: None, err: Screen::PLAIN };
+    const PIPES: Screens = Screens { out: Screen::PLAIN, err: Screen::PLAIN };
 }
 
 #[derive(Debug)]
@@ -114,10 +115,11 @@ impl Console {
             warnings: Warnings::default(),
             progress: Progress::default(),
             outcome: Outcome::default(),
-            collects_output: false,
+            json: None,
             terminal: false,
             screens: Screens::PIPES,
             has_template: false,
+            has_data: false,
             pager: None,
             frame: None,
             lacking_flags: &[],
@@ -126,9 +128,8 @@ impl Console {
         }
     }
 
-    /// The screen for a view, or `None` if a program reads standard output. To print a result, use `Console::print`, which chooses the form
-    /// itself.
-    pub(crate) fn screen(&self) -> Option<Screen> {
+    /// The style of standard output.
+    pub(crate) fn screen(&self) -> Screen {
         self.screens.out
     }
 
@@ -139,25 +140,20 @@ impl Console {
         let stays_whole = self.has_template && !self.terminal;
         let text = if stays_whole { Cow::Borrowed(text) } else { without_control_characters(text) };
 
-        if self.collects_output {
-            self.outcome.record().output.push_str(&text);
+        self.print_or_collect(&text);
+    }
+
+    fn print_or_collect(&mut self, text: &str) {
+        if self.is_json() {
+            self.outcome.record().output.push_str(text);
         } else {
-            self.print_out(&text);
+            self.print_out(text);
         }
     }
 
-    /// Prints sentences to standard output, which are wrapped for a person.
+    /// Prints sentences to standard output, which are wrapped on a terminal.
     pub(crate) fn say(&mut self, message: impl Into<Message>) {
-        let message = message.into();
-        self.say_either(&message.to_string(), message);
-    }
-
-    /// Prints one text in a pipe, and another one on a terminal.
-    pub(crate) fn say_either(&mut self, for_programs: &str, for_people: impl Into<Message>) {
-        let for_people = for_people.into();
-        let printout = Printout::default().for_pipe(|| for_programs.to_owned());
-
-        self.print(printout.for_terminal(|screen| Page::of_prose(screen, for_people)));
+        self.show(Page::of_prose(self.screen(), message));
     }
 
     /// Prints a view to standard output.
@@ -173,8 +169,14 @@ impl Console {
             _ => false,
         };
         if !was_paged {
-            self.print_out(&text);
+            self.print_or_collect(&text);
         }
+    }
+
+    /// Prints a view to standard error, because standard output has data.
+    pub(crate) fn show_aside(&mut self, view: impl FnOnce(Screen) -> Page) {
+        self.print_warnings();
+        self.write_err(&view(self.screens.err).finish());
     }
 
     /// Begins to collect all output for one frame of a watch. The warnings of the previous frame can appear again.
@@ -220,15 +222,48 @@ impl Console {
         }
     }
 
-    /// Switches to `--json`: standard output is collected in the outcome, and only `Console::print_outcome` prints.
-    pub(crate) fn collect_output(&mut self) {
-        self.collects_output = true;
-        self.screens.out = None;
+    /// Switches to `--json`.
+    pub(crate) fn begin_json(&mut self, result: JsonResult) {
+        self.json = Some(result);
+        self.screens.out = Screen::PLAIN;
+        self.pager = None;
+    }
+
+    /// Ends `--json` for a command that prints its JSON itself, as `get` does. Returns whether the command has that flag.
+    pub(crate) fn take_json_flag(&mut self) -> bool {
+        self.json.take().is_some()
     }
 
     /// Whether the command has `--json`.
-    pub(crate) fn collects_output(&self) -> bool {
-        self.collects_output
+    pub(crate) fn is_json(&self) -> bool {
+        self.json.is_some()
+    }
+
+    /// Adds fields to the result of `--json`.
+    pub(crate) fn note_json(&mut self, fields: impl FnOnce() -> Value) {
+        if self.is_json()
+            && let Value::Object(fields) = fields()
+        {
+            self.outcome.record().fields.extend(fields);
+        }
+    }
+
+    /// Appends an item to a list in the result of `--json`, unless the item is null.
+    pub(crate) fn push_json(&mut self, list: &str, item: impl FnOnce() -> Value) {
+        if self.is_json()
+            && let Value::Array(items) =
+                self.outcome.record().fields.entry(list).or_insert(Value::Array(Vec::new()))
+        {
+            items.extend(Some(item()).filter(|item| !item.is_null()));
+        }
+    }
+
+    /// Prints the noted fields at once. A command that keeps running prints one such object for each of its results.
+    pub(crate) fn flush_json(&mut self) {
+        let fields = self.outcome.take().fields;
+        if !fields.is_empty() {
+            self.print_out(&without_control_characters(&json::render(&fields.into())));
+        }
     }
 
     /// Where a command notes what it has changed.
@@ -244,13 +279,8 @@ impl Console {
             self.warn(warning);
         }
 
-        let Some((missing, intent)) = self.outcome.take_missing() else { return };
-        let lines = missing.lines(intent);
-
-        if self.collects_output && self.outcome.record().is_for_person {
-            self.outcome.record().not_in_force = lines;
-        } else {
-            lines.into_iter().for_each(|line| self.warn(line));
+        if let Some((missing, intent)) = self.outcome.take_missing() {
+            missing.lines(intent).into_iter().for_each(|line| self.warn(line));
         }
     }
 
@@ -266,18 +296,20 @@ impl Console {
 
     /// Prints the result for `--json`, if the command has that flag.
     pub(crate) fn print_outcome(&mut self, status: &Result<ExitStatus, CommandError>) {
-        if !std::mem::take(&mut self.collects_output) {
-            return;
-        }
+        let Some(result) = self.json.take() else { return };
+
         let mut record = self.outcome.take();
         record.error = match status {
-            Ok(ExitStatus::Success | ExitStatus::Differs) => None,
             Ok(ExitStatus::NotConfirmed) => Some("the change was not confirmed".to_owned()),
             Ok(ExitStatus::NoAnswer) => Some("no member answers".to_owned()),
-            Ok(_) => Some("the command has failed; standard error has the cause".to_owned()),
+            // The fields of a query say why it has this status, as the problems of `cluster check` do.
+            Ok(ExitStatus::Failure) if result == JsonResult::Change || record.fields.is_empty() => {
+                Some("the command has failed; standard error has the cause".to_owned())
+            }
+            Ok(_) => None,
             Err(error) => Some(self.fitting(&error.message).to_string().trim_end().to_owned()),
         };
-        self.out(&json::render(&serde_json::json!(record)));
+        self.out(&json::render(&record.into_json(result)));
     }
 
     /// Prints to standard error.
@@ -285,7 +317,7 @@ impl Console {
         self.print_warnings();
 
         let message = self.fitting(message);
-        self.print_err(&message.for_people(), |page| page.prose(message));
+        self.print_err(&message.to_string(), |page| page.prose(message));
     }
 
     /// Prints the error with which a command ends, with exactly one line break after it.
@@ -293,14 +325,15 @@ impl Console {
         self.print_warnings();
 
         let message = self.fitting(&error.message);
-        let text = self.err_text(&message.for_people(), |page| page.prose(message));
+        let text = self.err_text(&message.to_string(), |page| page.prose(message));
         self.write_err(&format!("{}\n", text.trim_end_matches('\n')));
     }
 
     /// Prints those warnings of a node that are not printed yet, and notes their reasons for `--json`.
     pub(crate) fn warn_of<'a>(&mut self, warnings: impl IntoIterator<Item = &'a CommandWarning>) {
         for warning in warnings {
-            if warning.is_in_plan && self.omits_plan_warnings {
+            // A program that shows only the warnings of `--json` needs them all.
+            if warning.is_in_plan && self.omits_plan_warnings && !self.is_json() {
                 self.omitted_warnings.push(warning.clone());
                 continue;
             }
@@ -308,12 +341,6 @@ impl Console {
             self.warnings.add(std::iter::once(warning.text()));
         }
         self.print_warnings();
-    }
-
-    /// Announces that the command will print a plan for `--impact`, so that the warnings which repeat its rows are left out. This has no
-    /// effect in a pipe, because only a view has these rows.
-    pub(crate) fn expect_plan(&mut self) {
-        self.omits_plan_warnings |= self.screen().is_some();
     }
 
     /// Prints the warnings that were left out for a plan, because the plan has failed or lacks rows.
@@ -338,12 +365,12 @@ impl Console {
     /// Prints a warning that has this reason in the result of `--json`.
     pub(crate) fn warn_with_reason(&mut self, reason: WarningReason, warning: impl Into<Message>) {
         let warning = warning.into();
-        if self.collects_output {
+        if self.is_json() {
             self.outcome.record().note_warning(reason, &warning);
         }
 
         let warning = self.fitting(warning);
-        self.print_err(&format!("Warning: {}\n", printable(&warning.for_people())), |page| {
+        self.print_err(&format!("Warning: {}\n", printable(&warning.to_string())), |page| {
             page.warning(&warning)
         });
     }

@@ -7,12 +7,12 @@
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use appliance_protocol::queries::impact::ImpactStatus;
 use appliance_protocol::queries::login_check::Login;
 use appliance_resources::command::{CommandStatus, CommandWarning, WarningReason};
 use appliance_resources::command_result::ResultAction;
 use appliance_resources::{Message, ResourceKey};
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
 
 use crate::facts::lagging::{Intent, NotInForce};
 use crate::output::summary::Effect;
@@ -21,7 +21,16 @@ use crate::output::summary::Effect;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Outcome(Arc<Mutex<Record>>);
 
-/// The object that `--json` prints.
+/// What `--json` prints.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum JsonResult {
+    /// The whole [`Record`], for a command that writes.
+    Change,
+    /// Only the fields that the command has noted, and its error.
+    Query,
+}
+
+/// What the running command has done so far.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Record {
     /// Whether something has changed or is on trial. In a dry run: whether something would change.
@@ -33,21 +42,21 @@ pub(crate) struct Record {
     pub(crate) revision: Option<u64>,
     /// The trial that is still open.
     pub(crate) trial: Option<String>,
-    /// With `--impact`: the response of the node about the effects of the change.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) impact: Option<ImpactStatus>,
-    /// With `--impact`: what the command would do, for people.
+    /// With `--impact`: what the command would do, in sentences.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) preview: Vec<String>,
     /// What the command would print without `--json`.
     pub(crate) output: String,
     pub(crate) error: Option<String>,
-    /// Only for the web page: the sentences about the hosts that lack the change.
+    /// The sentences about the hosts that lack the change.
     #[serde(default, rename = "notInForce", skip_serializing_if = "Vec::is_empty")]
     pub(crate) not_in_force: Vec<String>,
-    /// Whether a person waits for the result, at a terminal or on the web page.
+    /// The further fields of this command.
+    #[serde(flatten)]
+    pub(crate) fields: Map<String, Value>,
+    /// Whether the command waits a moment until the hosts enforce its change. The commands of calicoctl do not.
     #[serde(skip)]
-    pub(crate) is_for_person: bool,
+    pub(crate) waits_for_hosts: bool,
     /// The first and the last revision that the command has written, if they are known.
     #[serde(skip)]
     pub(crate) stored: Option<RangeInclusive<u64>>,
@@ -101,7 +110,10 @@ impl Outcome {
     /// Takes the reason why the change is not in force, together with the intent of the command. The caller must print that reason.
     pub(crate) fn take_missing(&self) -> Option<(NotInForce, Intent)> {
         let mut record = self.record();
-        Some((record.missing.take()?, record.intent))
+        let missing = record.missing.take()?;
+
+        record.not_in_force = missing.lines(record.intent);
+        Some((missing, record.intent))
     }
 
     /// The way back, if the command has stored a change that cuts off the operator.
@@ -117,7 +129,7 @@ impl Outcome {
     /// Ends the record, for printing.
     pub(crate) fn take(&self) -> Record {
         let mut record = std::mem::take(&mut *self.record());
-        if record.impact.is_none() {
+        if record.fields.get("impact").is_none() {
             record.preview.clear();
         }
         record
@@ -147,6 +159,15 @@ impl Outcome {
 }
 
 impl Record {
+    pub(super) fn into_json(mut self, result: JsonResult) -> Value {
+        if result == JsonResult::Change {
+            return json!(self);
+        }
+
+        self.fields.extend(self.error.map(|error| ("error".to_owned(), error.into())));
+        self.fields.into()
+    }
+
     /// Keeps the highest revision so far. 0 stands for an unknown revision, and is ignored.
     pub(crate) fn note_revision(&mut self, revision: u64) {
         if revision != 0 {
@@ -162,14 +183,9 @@ impl Record {
         }
     }
 
-    /// Notes a warning once: a repeated text keeps its first reason. The parts of the message, which have the words for people, are kept
-    /// only for the web page.
+    /// Notes a warning once: a repeated text keeps its first reason.
     pub(crate) fn note_warning(&mut self, reason: WarningReason, warning: impl Into<Message>) {
-        let mut warning = CommandWarning::new(reason, warning);
-        if !self.is_for_person {
-            warning.parts = Message::default();
-        }
-
+        let warning = CommandWarning::new(reason, warning);
         if self.warnings.iter().all(|known| known.message != warning.message) {
             self.warnings.push(warning);
         }

@@ -22,8 +22,8 @@ use crate::client::Client;
 use crate::client::api_path::object_path;
 use crate::commands::cluster::token::join_command;
 use crate::console::outcome::Record;
-use crate::environment::terminal::PAGE_VARIABLE;
 use crate::error::ClientError;
+use crate::response::decode;
 use crate::write::gate;
 
 /// The flags that make a command a trial and return at once. Another button then keeps or reverts it.
@@ -110,7 +110,7 @@ impl Actions {
 
     async fn preview(&self, command: &[&str]) -> io::Result<Preview> {
         let record = self.record(command, &["--impact"], "").await?;
-        let of_node = record.impact.as_ref().and_then(|impact| impact.needs_trial.clone());
+        let of_node = record.fields.get("impact").and_then(|impact| decode(&impact["needsTrial"]).ok());
 
         let needs_trial =
             if record.changed { reasons_for_trial(of_node, &record.warnings) } else { Vec::new() };
@@ -165,7 +165,7 @@ impl Actions {
         Ok(json!(self.record(command, flags, input).await?))
     }
 
-    /// Runs `ctl` with `--json` and reads its result. The error is taken from standard error, which has the wording for people. Output that
+    /// Runs `ctl` with `--json` and reads its result. The error is taken from standard error, which also has the cause of a failure in part. Output that
     /// cannot be parsed is an error too.
     async fn record(&self, command: &[&str], flags: &[&str], input: &str) -> io::Result<Record> {
         let (start, operands) = split_operands(command);
@@ -192,7 +192,7 @@ impl Actions {
 
     async fn ctl(&self, arguments: &[&str], input: &str) -> io::Result<Output> {
         let mut command = Command::new("/proc/self/exe");
-        command.arg0("appliance").arg("ctl").args(&self.connection).args(arguments).env(PAGE_VARIABLE, "1");
+        command.arg0("appliance").arg("ctl").args(&self.connection).args(arguments);
 
         let mut process =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
@@ -247,7 +247,7 @@ fn reasons_for_trial(of_node: Option<Vec<String>>, warnings: &[CommandWarning]) 
     let mut found = match of_node {
         Some(reasons) => Vec::from_iter(reasons.into_iter().map(|reason| (Risk::NarrowsSsh, reason))),
         None => {
-            vec![(Risk::Unknown, "the node is too old to tell whether it can lock anybody out".to_owned())]
+            vec![(Risk::Unknown, "the node has not said whether it can lock anybody out".to_owned())]
         }
     };
     found.push((gate::risk_in(warnings), "it may lock you out, as the warning says".to_owned()));

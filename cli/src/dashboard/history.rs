@@ -69,8 +69,6 @@ pub(super) fn entry(name: &str, spec: &RevisionSpec, limit: usize) -> Value {
     let count = lines.len();
     lines.truncate(limit);
 
-    // Version 0.6.0 ignores `allCommands`, and ends a long list with a comment in place of the other commands.
-    let is_shortened = spec.commands.last().is_some_and(|command| command.starts_with('#'));
     json!({
         "name": name,
         "time": spec.time,
@@ -79,7 +77,6 @@ pub(super) fn entry(name: &str, spec: &RevisionSpec, limit: usize) -> Value {
         "reason": if spec.is_join { String::new() } else { reason(&spec.reason) },
         "lines": lines,
         "lineCount": count,
-        "isShortened": is_shortened,
     })
 }
 
@@ -90,5 +87,4 @@ fn entry_counts_the_commands_that_it_leaves_out() {
 
     assert_eq!(entry["lines"].as_array().map(Vec::len), Some(1));
     assert_eq!(entry["lineCount"], 152);
-    assert_eq!(entry["isShortened"], false);
 }

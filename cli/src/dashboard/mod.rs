@@ -13,7 +13,6 @@ mod history;
 mod hosts;
 mod launch;
 mod limits;
-mod released;
 mod requests;
 mod rules;
 mod tables;
@@ -70,7 +69,10 @@ pub(crate) async fn run(args: &Dashboard, env: &mut Environment) -> Result<ExitS
 
     // The page sends this secret with each API request, which keeps other users of this machine out.
     let secret = random_text()?;
-    env.console.out(&format!("http://{address}/#secret={secret}\n"));
+    let url = format!("http://{address}/#secret={secret}");
+    env.console.out(&format!("{url}\n"));
+    env.console.note_json(|| serde_json::json!({"url": url}));
+    env.console.flush_json();
     env.console.err("Open this address. It works until you press Ctrl-C.\n");
 
     let ticket = Ticket::new(random_text()?, address);

@@ -14,12 +14,10 @@ use appliance_protocol::queries::trace::TraceRequest;
 use appliance_protocol::queries::traffic::TrafficRequest;
 use appliance_protocol::queries::{QueryKind, identity};
 use appliance_protocol::request::PageQuery;
-use appliance_protocol::status::ClusterStatus;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::Full;
 use hyper::body::Incoming;
-use serde::Deserialize;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tokio::time::timeout;
@@ -27,9 +25,8 @@ use tokio::time::timeout;
 use super::actions::Actions;
 use super::launch::Ticket;
 use super::limits::{self, refusal};
-use super::{changes, history, hosts, released, rules, tables, trace};
+use super::{changes, history, hosts, rules, tables, trace};
 use crate::client::Client;
-use crate::enforcement::host_states;
 use crate::error::ClientError;
 
 /// The header in which the page sends the secret of its address.
@@ -162,9 +159,9 @@ impl Server {
             Ok(Ok(answer)) => response(StatusCode::OK, "application/json", answer.to_string().into()),
             Ok(Err(ClientError::Api(refusal))) => error(
                 StatusCode::from_u16(refusal.code).unwrap_or(StatusCode::BAD_GATEWAY),
-                &refusal.message.for_people(),
+                &refusal.message.to_string(),
             ),
-            Ok(Err(other)) => error(StatusCode::BAD_GATEWAY, &other.message().for_people()),
+            Ok(Err(other)) => error(StatusCode::BAD_GATEWAY, &other.message().to_string()),
             Err(_) => error(StatusCode::GATEWAY_TIMEOUT, "the node does not answer"),
         }
     }
@@ -193,7 +190,7 @@ impl Server {
 
         let is_read = |known: &&str| *known == path || known.strip_suffix('/') == Some(folder);
         Some(match (folder, name) {
-            _ if path == STATUS => cluster_status(client).await,
+            _ if path == STATUS => client.get_without_retry(STATUS).await,
             _ if READS.iter().any(is_read) => client.get_without_retry(address).await,
             ("", "facts") => Ok(self.facts.clone()),
             ("", "history") => history::list(client, query).await,
@@ -224,7 +221,6 @@ async fn query(client: &Client, request: &PageQuery) -> Result<Value, ClientErro
     let mut response = client.query(request).await?;
 
     if let Some(status) = response.get_mut("status") {
-        released::add_rules(status);
         rules::add_titles(status);
         rules::add_writers(status);
         if request.path == WITH_ACCESS {
@@ -232,15 +228,6 @@ async fn query(client: &Client, request: &PageQuery) -> Result<Value, ClientErro
         }
     }
     Ok(response)
-}
-
-/// The status of the cluster. It has the states of the hosts also if the nodes are older.
-async fn cluster_status(client: &Client) -> Result<Value, ClientError> {
-    let answer = client.get_without_retry(STATUS).await?;
-    let Ok(mut status) = ClusterStatus::deserialize(&answer) else { return Ok(answer) };
-
-    host_states::complete(client, &mut status).await;
-    Ok(json!(status))
 }
 
 /// Whether the request comes from our own page, by its `Host` and `Origin`. Another name can resolve to this machine too (DNS rebinding),

@@ -11,14 +11,15 @@ use appliance_resources::Message;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
+use crate::facts;
+use crate::facts::clock::Clock;
+use crate::facts::detail::Detail;
 use crate::facts::open_ports::{OpenPorts, PORTS_MAX};
 use crate::facts::port_rows::{self, PortRow, PortState};
 use crate::facts::reason::{Reason, dropped};
 use crate::facts::service_lines::ServiceLines;
 use crate::response::decode;
 use crate::views::status::{defaults, forwarding_note};
-use crate::views::words::ending;
-use crate::{facts, output};
 
 const ROWS_MAX: usize = 100;
 
@@ -32,33 +33,24 @@ pub(super) fn add_ports(status: &mut Value) {
     }
 }
 
-/// Completes the status of an Impact. An older node sends no plan, so the page gets the text of a pipe.
+/// Completes the status of an Impact.
 pub(super) fn add_plan(status: &mut Value) {
     add_plan_without(status, None);
 }
 
 /// Like `add_plan`, but the plan leaves out `host`.
 pub(super) fn add_plan_without(status: &mut Value, host: Option<&String>) {
-    let Ok(mut impact) = decode::<ImpactStatus>(status) else { return };
+    let Ok(ImpactStatus { mut plan, .. }) = decode(status) else { return };
 
-    status["shown"] = match &mut impact.plan {
-        Some(plan) => {
-            plan.change.groups.retain_mut(|group| {
-                group.hosts.retain(|name| Some(name) != host);
-                !group.hosts.is_empty()
-            });
-            json!({"tables": facts::plan::tables(plan, false), "text": ""})
-        }
-        None => json!({"tables": [], "text": output::impact::render(&impact)}),
-    };
+    plan.change.groups.retain_mut(|group| {
+        group.hosts.retain(|name| Some(name) != host);
+        !group.hosts.is_empty()
+    });
+    status["shown"] = json!({"tables": facts::plan::tables(&plan, Detail::Short)});
     status["plan"].take();
 }
 
 fn ports(host: &HostExposure) -> Value {
-    let unknown = match &host.access {
-        Some(table) => table.unknown.iter().map(Unknown::to_string).collect(),
-        None => vec!["the node is too old to tell who can reach these ports".to_owned()],
-    };
     let faults = ServiceLines { exposure: &host.exposure, limit: PORTS_MAX }.faults();
     let forwarding = forwarding_note(host, |limit| limit);
     let notes = faults
@@ -70,7 +62,7 @@ fn ports(host: &HostExposure) -> Value {
     let table = host.access.as_ref().unwrap_or(&empty);
     let OpenPorts { state, to_anyone, to_some } = OpenPorts::of(host, PORTS_MAX);
 
-    let mut rows = port_rows::of(host, table, false);
+    let mut rows = port_rows::of(host, table, Detail::Short);
     rows.retain(|row| !row.is_housekeeping());
     let more = port_rows::shorten(&mut rows, ROWS_MAX);
 
@@ -80,7 +72,7 @@ fn ports(host: &HostExposure) -> Value {
         "rows": Vec::from_iter(rows.iter().map(row)),
         "moreRows": more,
         "summary": (state != PortState::Unknown).then_some(summary),
-        "unknown": unknown,
+        "unknown": Vec::from_iter(table.unknown.iter().map(Unknown::to_string)),
         "notes": Vec::from_iter(notes),
         "problems": facts::host::all_problems(host),
     })
@@ -92,7 +84,8 @@ fn row(PortRow { port, program, clients, state, reasons, .. }: &PortRow<'_>) -> 
 }
 
 fn reason(reason: &Reason) -> Value {
-    let mut remarks = Vec::from_iter(reason.end.map(|end| ending(end, OffsetDateTime::now_utc().into())));
+    let mut remarks =
+        Vec::from_iter(reason.end.map(|end| Clock::relative(OffsetDateTime::now_utc()).ending(end)));
     remarks.extend(reason.problem.clone());
     remarks.extend(dropped(&reason.drops));
 

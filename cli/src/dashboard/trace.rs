@@ -65,5 +65,5 @@ pub(super) async fn pairs(client: &Client, request: &Value) -> Result<Value, Cli
 }
 
 fn invalid(error: &CommandError) -> ClientError {
-    refusal(StatusCode::BAD_REQUEST, &error.message.for_people())
+    refusal(StatusCode::BAD_REQUEST, &error.message.to_string())
 }

@@ -1,10 +1,8 @@
 //! Finds out what the hosts enforce, according to their own reports.
 //!
 //! `node_reports` reads the reports, and `wait` implements `--wait`: it polls until all hosts enforce a revision. `tick` makes the short
-//! check after a write without `--wait`, which decides whether the result gets its tick (✓). `host_states` completes the status of a
-//! cluster with older nodes.
+//! check after a write without `--wait`, which decides whether the result gets its tick (✓).
 
-pub(crate) mod host_states;
 pub(crate) mod node_reports;
 pub(crate) mod tick;
 pub(crate) mod wait;

@@ -5,12 +5,13 @@ use std::fmt;
 use std::ops::Deref;
 
 use appliance_protocol::OpenEnum;
+use appliance_protocol::problem::{Problem, ProblemKind};
 use appliance_protocol::status::{ClusterStatus, MemberStatus};
 use appliance_resources::compact::CompactSort;
 use appliance_resources::protection::endpoint_key;
 use appliance_resources::{
-    EndpointReport, EndpointState, EnforcementState, Kind, Message, NodeReportStatus, ResourceKey,
-    TrialReport, TrialState, UncoveredInterface,
+    EndpointReport, EndpointState, EnforcementState, Kind, NodeReportStatus, ResourceKey, TrialReport,
+    TrialState, UncoveredInterface,
 };
 use serde::Deserialize;
 use serde_json::Value;
@@ -131,22 +132,22 @@ impl fmt::Display for NotEnforced {
 /// How many nodes a line names. It only counts the others.
 const NODES_MAX: usize = 3;
 
-/// One line for each object and reason, with the nodes.
-pub(crate) fn lines(found: &[NotEnforced], status: &ClusterStatus) -> Vec<Message> {
+/// One problem for each object and reason, with the nodes.
+pub(crate) fn problems(found: &[NotEnforced], status: &ClusterStatus) -> Vec<Problem> {
     let mut groups: BTreeMap<(&str, &str), Vec<&NotEnforced>> = BTreeMap::new();
     for one in found {
         groups.entry((&one.object, &one.reason)).or_default().push(one);
     }
 
-    let line = |group: Vec<&NotEnforced>| {
+    let line = |group: &[&NotEnforced]| {
         let NotEnforced { object, node, reason, is_left_over } = group[0];
         let nodes = first_names(group.iter().map(|one| &one.node), NODES_MAX);
         let line = format!("{object} on {nodes}: {reason}");
         if !is_left_over {
-            return line.into();
+            return line;
         }
 
-        // For a host that is no member, a terminal also shows how to let it join or how to remove its rules.
+        // For a host that is no member, say how to let it join or how to remove its rules.
         let not_returned = status.not_returned.iter().find(|host| host.name == *node);
         let command = format!("appliance token create --node-name {node}");
         let is_restricted = not_returned.map(|host| &host.restricted).or(status.was_restricted.get(node));
@@ -163,9 +164,13 @@ pub(crate) fn lines(found: &[NotEnforced], status: &ClusterStatus) -> Vec<Messag
         let problem = format!(
             "the current rules for {node}, because {node} must first join this cluster. If it still runs, it may have its old rules"
         );
-        Message::default().either(line, format!("{problem}. {remedy}"))
+        format!("{problem}. {remedy}")
     };
-    groups.into_values().map(line).collect()
+    let problem = |group: Vec<&NotEnforced>| {
+        let hosts = group.iter().map(|one| &one.node);
+        Problem::new(ProblemKind::NotEnforced, hosts, format!("Not enforced: {}", line(&group)))
+    };
+    groups.into_values().map(problem).collect()
 }
 
 /// The endpoints in the state `error`, and the objects that a node refused. Each object is listed once for each node.
@@ -265,11 +270,11 @@ mod tests {
             reason: "odd".to_string(),
         };
         let refused: Vec<NotEnforced> = (1..=5).map(refused).collect();
-        assert_eq!(
-            lines(&refused, &ClusterStatus::default()),
-            [Message::from("Tier(t) on n1, n2, n3 and 2 more: odd")]
-        );
-        assert_eq!(lines(&refused[..1], &ClusterStatus::default()), [Message::from("Tier(t) on n1: odd")]);
+        let problem = |found| problems(found, &ClusterStatus::default()).remove(0);
+
+        assert_eq!(problem(&refused).text.to_string(), "Not enforced: Tier(t) on n1, n2, n3 and 2 more: odd");
+        assert_eq!(problem(&refused).subject.hosts, ["n1", "n2", "n3", "n4", "n5"]);
+        assert_eq!(problem(&refused[..1]).text.to_string(), "Not enforced: Tier(t) on n1: odd");
     }
 
     #[test]

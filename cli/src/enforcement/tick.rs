@@ -1,8 +1,8 @@
 //! Checks after a write whether the hosts enforce it. If they do not, the outcome of the command gets the reason, and its result is shown
 //! without the *tick* (✓).
 //!
-//! For a person, the command waits a moment for the hosts. A script never waits, and asks only if the node has said in its last response
-//! that it knows of a problem, such as a host that is down.
+//! An everyday command waits a moment for the hosts. A command of calicoctl, such as `apply`, has no tick. It asks only if the node has said in
+//! its last response that it knows of a problem, such as a host that is down.
 
 use std::time::Duration;
 
@@ -40,11 +40,8 @@ pub(crate) async fn check_revision(client: &Client, revision: u64) {
     check(client, between(revision, revision)).await;
 }
 
-/// Why the revision that has ended a trial is not in force everywhere. Here a script waits too, and the outcome stays as it is.
+/// Why the revision that has ended a trial is not in force everywhere. The outcome stays as it is.
 pub(crate) async fn wait_for_revision(client: &Client, revision: u64) -> Option<NotInForce> {
-    // An older node cannot tell which hosts enforce a change.
-    client.has_silent_hosts()?;
-
     let _activity = client.progress().begin("waiting until the hosts have reverted");
     poll(between(revision, revision), async |query| ask(client, query).await).await
 }
@@ -54,15 +51,13 @@ fn between(first: u64, last: u64) -> EnforcementQuery {
 }
 
 async fn check(client: &Client, query: EnforcementQuery) {
-    // An older node cannot tell which hosts enforce a change.
-    let Some(has_silent_hosts) = client.has_silent_hosts() else { return };
-    let is_for_person = client.outcome().record().is_for_person;
-    if !is_for_person && !has_silent_hosts {
+    let waits = client.outcome().record().waits_for_hosts;
+    if !waits && !client.has_silent_hosts() {
         return;
     }
 
     let _activity = client.progress().begin("waiting until the hosts enforce the change");
-    let query = EnforcementQuery { only_silent: !is_for_person, ..query };
+    let query = EnforcementQuery { only_silent: !waits, ..query };
     let not_in_force = poll(query, async |query| ask_and_note(client, query).await).await;
     client.outcome().record().missing = not_in_force;
 }

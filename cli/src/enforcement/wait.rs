@@ -152,7 +152,7 @@ async fn unaffected<'a>(
     for report in reports.iter().filter(|report| report.disconnected.is_none()) {
         silent.remove(report.node.as_str());
     }
-    if silent.is_empty() || client.has_older_node() {
+    if silent.is_empty() {
         return BTreeSet::new();
     }
 

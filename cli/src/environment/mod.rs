@@ -29,6 +29,7 @@ use crate::console::Console;
 use crate::environment::offline::{Logins, Offline};
 use crate::environment::session::ssh_connection;
 use crate::exit::CommandError;
+use crate::facts::clock::Clock;
 
 /// The controlling terminal of this process.
 const TERMINAL: &str = "/dev/tty";
@@ -90,8 +91,6 @@ pub(crate) struct Environment {
     /// The command changes something.
     changes: bool,
     can_close_ssh: bool,
-    /// The command has `--allow`, so its preview can advise that flag.
-    pub(crate) has_allow_flag: bool,
     /// Whether the open SSH connections of the host may count as those of the operator, if this process cannot name its own session.
     counts_logins: bool,
     /// A node of another version causes a warning.
@@ -133,14 +132,13 @@ impl Environment {
             skip_tests: args.general.skip_tests.clone(),
             changes: args.command.as_ref().is_some_and(Command::changes),
             can_close_ssh: args.command.as_ref().is_some_and(Command::can_close_ssh),
-            has_allow_flag: matches!(args.command, Some(Command::Protect(_))),
             checks_version: checks_version(args),
         }
     }
 
-    /// Sets the reason for changes, unless the command line has one.
-    pub(crate) fn default_reason(&mut self, reason: String) {
-        self.reason.get_or_insert(reason);
+    /// The clock with which a view words its times.
+    pub(crate) fn clock(&self) -> Clock {
+        Clock { now: self.now.into(), is_absolute: self.console.screen().is_plain }
     }
 
     /// An environment for tests: input and output are strings, and no environment variable is set.
@@ -172,7 +170,6 @@ impl Environment {
             skip_tests: args.general.skip_tests.clone(),
             changes: args.command.as_ref().is_some_and(Command::changes),
             can_close_ssh: args.command.as_ref().is_some_and(Command::can_close_ssh),
-            has_allow_flag: matches!(args.command, Some(Command::Protect(_))),
             checks_version: checks_version(args),
         }
     }
@@ -187,7 +184,7 @@ impl Environment {
 
     /// Lets a person at a terminal answer questions, after a pipe has delivered the input of the command.
     pub(crate) fn read_answers_from_terminal(&mut self) {
-        if self.interactive || !self.console.terminal || self.console.collects_output() {
+        if self.interactive || !self.console.terminal || self.console.is_json() {
             return;
         }
         let Ok(terminal) = File::open(TERMINAL) else { return };

@@ -1,4 +1,4 @@
-//! Finds out whether a person reads the output, and what their terminal can show.
+//! Chooses the style of the output, and finds out what the terminal can show.
 
 use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
@@ -16,9 +16,6 @@ const FORM_VARIABLE: &str = "APPLIANCE_OUTPUT";
 /// The first of these that is set names the pager.
 const PAGER_VARIABLES: [&str; 2] = ["APPLIANCE_PAGER", "PAGER"];
 
-/// The dashboard sets this for its commands, because a person reads their result although it is JSON.
-pub(crate) const PAGE_VARIABLE: &str = "APPLIANCE_FOR_PAGE";
-
 /// On a narrower terminal, wrapping would leave room for hardly a word.
 const WIDTH_MIN: usize = 40;
 
@@ -30,7 +27,7 @@ pub(crate) fn screens(chosen: Option<Form>) -> Screens {
     };
 
     Screens {
-        out: is_pretty.then(|| screen(io::stdout())),
+        out: if is_pretty { screen(io::stdout()) } else { Screen::PLAIN },
         err: if is_pretty || io::stderr().is_terminal() { screen(io::stderr()) } else { Screen::PLAIN },
     }
 }
@@ -44,11 +41,6 @@ pub(crate) fn form_of_variable() -> Result<Option<Form>, String> {
         "plain" => Ok(Some(Form::Plain)),
         _ => Err(format!("{FORM_VARIABLE} is {value:?}, and is ignored; set it to pretty or plain")),
     }
-}
-
-/// Whether the dashboard runs this command.
-pub(crate) fn is_for_page() -> bool {
-    variable(PAGE_VARIABLE).is_some()
 }
 
 /// Whether the terminal can move its cursor.
@@ -91,7 +83,7 @@ pub(crate) fn screen(stream: impl AsFd + IsTerminal) -> Screen {
     let locale = ["LC_ALL", "LC_CTYPE", "LANG"].into_iter().find_map(variable).unwrap_or_default();
     let has_unicode = locale.to_lowercase().replace('-', "").contains("utf8");
 
-    Screen { width: width.clamp(WIDTH_MIN, UNLIMITED), has_colour, has_unicode }
+    Screen { width: width.clamp(WIDTH_MIN, UNLIMITED), has_colour, has_unicode, is_plain: false }
 }
 
 fn variable(name: &str) -> Option<String> {

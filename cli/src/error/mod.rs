@@ -1,14 +1,12 @@
 //! The errors of requests to a node, and their translation into calicoctl's wording, which scripts match.
 //!
 //! `refusal` says why a node has refused an object, `invalid_field` words the error of one field, and `origin` adds the place in the user's
-//! file. `plain_refusal` words the errors of commands that need no manifest, such as `block`. `released` derives the cause of an error from
-//! the message of an older node, which sends no typed cause.
+//! file. `plain_refusal` words the errors of commands that need no manifest, such as `block`.
 
 pub(crate) mod invalid_field;
 pub(crate) mod origin;
 pub(crate) mod plain_refusal;
 pub(crate) mod refusal;
-mod released;
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -91,9 +89,6 @@ impl ApiError {
         if status.message.is_empty() {
             status.message = format!("the node answered {code} without a reason");
         }
-        if status.failure.is_none() {
-            status.failure = Some(Box::new(released::failure(code, &status)));
-        }
 
         let message = status.text();
         let Failure { cause, why, field, line, invalid_fields, .. } = *status.failure.unwrap_or_default();
@@ -119,11 +114,6 @@ impl ClientError {
 
     pub(crate) fn cause(&self) -> FailureCause {
         if let ClientError::Api(api) = self { api.cause } else { FailureCause::Other }
-    }
-
-    /// Whether listing a kind has failed because the node is too old to know that kind.
-    pub(crate) fn is_unknown_kind(&self, kind: Kind) -> bool {
-        kind == Kind::ClusterAccess && matches!(self, ClientError::Api(error) if error.code == 404)
     }
 
     /// Whether the target itself does not exist. Another missing object, such as its tier, does not count.
@@ -289,12 +279,9 @@ mod tests {
         let forbidden = Status::forbidden(Kind::Tier, text, text);
         let of_command = plain_refusal::of_command("Cannot block", received(&forbidden));
 
-        assert_eq!(wording(&Status::bad_request(text)).for_people(), text);
-        assert_eq!(
-            wording(&forbidden).for_people(),
-            format!("operation apply is not supported on t: {text}")
-        );
-        assert_eq!(of_command.message().for_people(), format!("Cannot block: {text}"));
+        assert_eq!(wording(&Status::bad_request(text)).to_string(), text);
+        assert_eq!(wording(&forbidden).to_string(), format!("operation apply is not supported on t: {text}"));
+        assert_eq!(of_command.message().to_string(), format!("Cannot block: {text}"));
     }
 
     #[test]
@@ -302,8 +289,8 @@ mod tests {
         let hint = Message::default().hint(Flag::Local, "; add --local", "");
         let message = wording(&Status::forbidden(Kind::Tier, "t", "no").then(hint));
 
-        assert!(message.for_people().ends_with(": no; add --local"));
-        assert!(message.without_flags(&[Flag::Local]).for_people().ends_with(": no"));
+        assert!(message.to_string().ends_with(": no; add --local"));
+        assert!(message.without_flags(&[Flag::Local]).to_string().ends_with(": no"));
     }
 
     #[test]

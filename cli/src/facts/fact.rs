@@ -13,25 +13,16 @@ pub(crate) struct Fact {
 #[derive(PartialEq)]
 pub(crate) enum FactKind {
     // The services of a host.
-    ListeningOpen,
-    ListeningClosed,
-    ProtocolsOpen,
-    ProtocolsClosed,
-    OnlyOn { interfaces: String },
-    OnlyForGuests,
     OpenByGap,
     CannotSend,
     OnlyBroadcasts,
     NewDhcpClients,
 
     // What passes without a rule.
-    AlsoAllowedIn,
-    AlsoAllowedOut,
     AlsoOpen,
     AlwaysOut,
 
     // The network of a host.
-    Forwarding,
     NotForwarded,
     NotFiltered,
     GuestBridges,
@@ -51,12 +42,6 @@ pub(crate) enum FactKind {
     Trial,
 
     // The preview of `protect`.
-    SshStaysOpen,
-    StaysOpen,
-    WillBeClosed,
-    ClosesForSome,
-    ClosesForGuests,
-    StillForwarded,
     OnlyObserved,
     Outgoing,
     AlsoClosedFor,
@@ -70,24 +55,15 @@ impl Fact {
 }
 
 impl FactKind {
-    /// The title before the colon. Scripts read these titles from a pipe, so they must not change.
-    pub(crate) fn title(&self) -> String {
-        let title = match self {
-            FactKind::ListeningOpen => "Listening, open",
-            FactKind::ListeningClosed => "Listening, closed",
-            FactKind::ProtocolsOpen => "Protocols, open",
-            FactKind::ProtocolsClosed => "Protocols, closed",
-            FactKind::OnlyOn { interfaces } => return format!("Only on {interfaces}"),
-            FactKind::OnlyForGuests => "Only for guests",
+    /// The title before the colon.
+    pub(crate) fn title(&self) -> &'static str {
+        match self {
             FactKind::OpenByGap => "Open until the problems are solved",
             FactKind::CannotSend => "Cannot send",
             FactKind::OnlyBroadcasts => "Only broadcasts",
             FactKind::NewDhcpClients => "New DHCP clients",
-            FactKind::AlsoAllowedIn => "Also allowed in",
-            FactKind::AlsoAllowedOut => "Also allowed out",
             FactKind::AlsoOpen => "Also open",
             FactKind::AlwaysOut => "Always out",
-            FactKind::Forwarding => "Forwarding",
             FactKind::NotForwarded => "Not forwarded",
             FactKind::NotFiltered => "Not filtered",
             FactKind::GuestBridges => "Guest bridges",
@@ -103,17 +79,10 @@ impl FactKind {
             FactKind::Note => "Note",
             FactKind::Problem => "Problem",
             FactKind::Trial => "Trial",
-            FactKind::SshStaysOpen => "SSH stays open at",
-            FactKind::StaysOpen => "Stays open",
-            FactKind::WillBeClosed => "Will be closed",
-            FactKind::ClosesForSome => "Closes for some clients",
-            FactKind::ClosesForGuests => "Closes for guests",
-            FactKind::StillForwarded => "Still forwarded",
             FactKind::OnlyObserved => "Only observed",
             FactKind::Outgoing => "Outgoing",
             FactKind::AlsoClosedFor => "Also closed for",
             FactKind::LocalResolver => "Local resolver",
-        };
-        title.to_owned()
+        }
     }
 }

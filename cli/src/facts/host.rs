@@ -53,11 +53,11 @@ pub(crate) fn all_problems(host: &HostExposure) -> Vec<Message> {
 pub(crate) fn problems(host: &HostExposure) -> Vec<Message> {
     let state = host.state();
 
-    // For older clients, `host.problems` repeats the alarms and most gaps as plain text. Prefer the original message, which has its
-    // commands as separate parts.
+    // `host.problems` repeats the alarms and most gaps as plain text. Prefer the original message, which has its commands as separate parts.
     let with_parts = |text: &String| {
-        let mut known = state.gaps.iter().map(Gap::text).chain(host.alarms.iter().cloned());
-        known.find(|known| known.to_string() == *text).unwrap_or_else(|| text.into())
+        let gap = state.gaps.iter().find(|gap| gap.message == *text).map(Gap::text);
+        let alarm = || host.alarms.iter().find(|alarm| alarm.to_string() == *text).cloned();
+        gap.or_else(alarm).unwrap_or_else(|| text.into())
     };
     let mut problems = Vec::from_iter(host.problems.iter().map(with_parts));
     for gap in state.gaps.iter().map(Gap::text) {
@@ -70,19 +70,15 @@ pub(crate) fn problems(host: &HostExposure) -> Vec<Message> {
         // The following message replaces that of the gap `Outdated`.
         let outdated = state.gaps.iter().find(|gap| gap.kind == GapKind::Outdated);
         problems.retain(|problem| outdated.is_none_or(|gap| gap.text() != *problem));
-        problems.push(Message::default().either(
-            "it still enforces its last rules and blocks, which cannot be shown, so all ports count as open here. The rules and \
-             blocks shown are those that it gets with `cluster resume`",
-            "its last rules cannot be listed, so this view has the rules that it would get with `cluster resume`",
-        ));
+        problems.push(Message::from("its last rules cannot be listed, so this view has the rules that it would get with `cluster resume`"));
     }
 
     if !host.answered {
-        let cause = Message::from("it does not answer, so it may have ");
-        problems.push(cause.either("an older policy", "older rules; `appliance cluster status` shows why"));
+        problems.push(
+            "it does not answer, so it may have older rules; `appliance cluster status` shows why".into(),
+        );
     } else if state.policy_may_be_old && !state.has_gap(GapKind::Outdated) {
-        problems.push(Message::default().either(
-            "it has no quorum or lags behind the leader, so its policy may be old",
+        problems.push(Message::from(
             "it is cut off from the cluster or still catching up, so its rules may be old",
         ));
     }
@@ -114,7 +110,10 @@ pub(crate) fn network_facts(
 
     let mut facts = Vec::new();
     if let Some(forwarding) = &exposure.forwarding {
-        facts.extend(forwarding_lines(forwarding, limit(INTERFACES_MAX)));
+        if !forwarding.guest_bridges.is_empty() {
+            let bridges = first_names(&forwarding.guest_bridges, limit(INTERFACES_MAX));
+            facts.push(Fact::new(FactKind::GuestBridges, bridges));
+        }
 
         for interface in forwarding.closed_interfaces.iter().take(limit(INTERFACES_MAX)) {
             let rule = Origin::Interface(interface.clone()).rule(name);
@@ -171,19 +170,7 @@ pub(crate) fn network_facts(
     facts
 }
 
-/// The facts about forwarding: its default with the paths that differ from it, and the bridges of guests.
-fn forwarding_lines(forwarding: &Forwarding, limit: usize) -> Vec<Fact> {
-    let mut lines = Vec::new();
-    if forwarding.is_closed_for_guests() || !forwarding.paths.is_empty() {
-        lines.push(Fact::new(FactKind::Forwarding, forwarding_state(forwarding, limit)));
-    }
-    if !forwarding.guest_bridges.is_empty() {
-        lines.push(Fact::new(FactKind::GuestBridges, first_names(&forwarding.guest_bridges, limit)));
-    }
-    lines
-}
-
-/// The default for forwarded connections as a note for a terminal. If the view has shown that default already (`is_named`), there is a note
+/// The default for forwarded connections as a note. If the view has shown that default already (`is_named`), there is a note
 /// only if the default has exceptions.
 pub(crate) fn forwarding_note(
     host: &HostExposure,

@@ -1,6 +1,6 @@
-//! Turns the responses of a node into typed rows for the two printers: `output` for a pipe, and `views` for a terminal.
+//! Turns the responses of a node into typed rows, for the views and for the web page.
 //!
-//! A printer chooses its layout and its colours by the type of a row, and never by its words. Nothing here uses a printer.
+//! A view chooses its layout and its colours by the type of a row, and never by its words. Nothing here uses a view.
 //!
 //! The files share these terms:
 //!
@@ -12,12 +12,14 @@
 //! * A *guest* is a container or a virtual machine behind a bridge of the host, such as `docker0`.
 
 pub(crate) mod ca;
+pub(crate) mod clock;
 pub(crate) mod consequences;
+pub(crate) mod denied_flows;
+pub(crate) mod detail;
 pub(crate) mod duration;
 pub(crate) mod fact;
 mod forward_rows;
 pub(crate) mod host;
-pub(crate) mod impact;
 pub(crate) mod import;
 pub(crate) mod lagging;
 pub(crate) mod open_ports;

@@ -15,6 +15,8 @@ use appliance_resources::packet::always_open::DHCP;
 use appliance_resources::packet::{IGMP, UDP};
 use serde::{Deserialize, Serialize};
 
+use super::detail::Detail;
+
 /// Upper limits in the short form: for the clients in one cell, the rows in one table, and the services in the line `Unchanged`.
 const LOSERS_MAX: usize = 3;
 const ROWS_MAX: usize = 40;
@@ -23,7 +25,6 @@ const UNCHANGED_MAX: usize = 12;
 /// What a change does on a group of hosts that all have the same rows.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct PlanTable {
-    #[serde(skip)]
     pub(crate) hosts: Vec<String>,
     pub(crate) title: String,
     pub(crate) rows: Vec<PlanRow>,
@@ -42,6 +43,8 @@ pub(crate) struct PlanRow {
     pub(crate) now: String,
     pub(crate) afterwards: String,
     pub(crate) loses: String,
+    /// The clients in `loses`, as data.
+    pub(crate) losers: Vec<LostClient>,
 }
 
 /// What happens to a service as a whole.
@@ -59,18 +62,19 @@ pub(crate) enum Sign {
 /// Chooses between the short and the wide form of each text.
 #[derive(Clone, Copy)]
 struct Wording {
-    is_wide: bool,
+    detail: Detail,
 }
 
 /// One table for each group of hosts, and one for the losers that fit no row. There is no table if the change opens and closes nothing.
-pub(crate) fn tables(plan: &Plan, is_wide: bool) -> Vec<PlanTable> {
-    let wording = Wording { is_wide };
+pub(crate) fn tables(plan: &Plan, detail: Detail) -> Vec<PlanTable> {
+    let wording = Wording { detail };
     let mut tables = Vec::from_iter(plan.change.groups.iter().map(|group| wording.table(plan, group)));
 
     if !plan.other_losers.is_empty() {
         let rows = plan.other_losers.iter().map(|(port, losers)| PlanRow {
             port: port.clone(),
             loses: wording.losers(losers),
+            losers: losers.clone(),
             ..PlanRow::default()
         });
         let title = "Further connections that this change stops".to_owned();
@@ -93,7 +97,7 @@ impl Wording {
     fn rows(self, all: &[ChangedRow]) -> Vec<PlanRow> {
         let mut rows = Vec::new();
         let mut omitted = 0;
-        for row in all.iter().filter(|row| self.is_wide || !is_implied(row, all)) {
+        for row in all.iter().filter(|row| self.detail.is_wide() || !is_implied(row, all)) {
             let is_important = !row.losers.is_empty() || row.target.program.is_some() || is_rest(row);
             if is_important || rows.len() < self.limit(ROWS_MAX) {
                 rows.push(self.row(row, all));
@@ -117,7 +121,7 @@ impl Wording {
 
         // The targets of NAT are no help in a row that closes for everybody.
         let is_published = !row.before.nat_targets().is_empty();
-        let omits_targets = is_published && sign == Sign::Closes && !self.is_wide;
+        let omits_targets = is_published && sign == Sign::Closes && !self.detail.is_wide();
 
         let now = if omits_targets { self.text(&row.before.admitted) } else { self.text(&row.before) };
         let mut afterwards = self.text(&row.after);
@@ -143,6 +147,7 @@ impl Wording {
             now,
             afterwards,
             loses: self.losers(&row.losers),
+            losers: row.losers.clone(),
         }
     }
 
@@ -162,7 +167,7 @@ impl Wording {
                 || ports.contains(IGMP, 0)
                 || all.iter().any(|row| row.target.way == target.way && row.target.ports.overlaps(ports))
         };
-        let named = except.iter().filter(|ports| self.is_wide || !is_evident(ports));
+        let named = except.iter().filter(|ports| self.detail.is_wide() || !is_evident(ports));
         let named = first_names(named.map(Ports::to_string), self.limit(NAMED_MAX));
         if named.is_empty() { text } else { format!("{text} (not {named})") }
     }
@@ -179,7 +184,7 @@ impl Wording {
     /// The services that stay open. The short form lists them only if "all other ports" change.
     fn unchanged(self, group: &HostGroup) -> String {
         let is_incoming_rest = |row: &ChangedRow| row.target.way == Way::Incoming && is_rest(row);
-        if !self.is_wide && !group.rows.iter().any(is_incoming_rest) {
+        if !self.detail.is_wide() && !group.rows.iter().any(is_incoming_rest) {
             return String::new();
         }
 
@@ -191,10 +196,10 @@ impl Wording {
 
         let mut services = Vec::new();
         let mut has_cluster = false;
-        for row in group.unchanged.iter().filter(|row| self.is_wide || !row.is_housekeeping()) {
+        for row in group.unchanged.iter().filter(|row| self.detail.is_wide() || !row.is_housekeeping()) {
             let port = self.port(&row.target, &[]);
             match row.target.program.as_deref() {
-                _ if has_cause(row, Cause::Cluster) && !self.is_wide => has_cluster = true,
+                _ if has_cause(row, Cause::Cluster) && !self.detail.is_wide() => has_cluster = true,
                 _ if has_cause(row, Cause::Ssh) => services.push(format!("{port} (SSH)")),
                 _ if row.access.passing().all(goes_to_other_machine) => services.push(port),
                 None | Some("") => services.push(port),
@@ -228,11 +233,11 @@ impl Wording {
     }
 
     fn text(self, value: &dyn Display) -> String {
-        if self.is_wide { format!("{value:#}") } else { value.to_string() }
+        self.detail.text(value)
     }
 
     fn limit(self, short: usize) -> usize {
-        if self.is_wide { usize::MAX } else { short }
+        self.detail.limit(short)
     }
 }
 

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use appliance_analysis::exposure::{HostExposure, LastChange, RuleExposure, RuleUsage};
+use appliance_analysis::exposure::{HostExposure, LastChange, RuleExposure};
 use appliance_resources::expiry::Time;
-use appliance_resources::nat::admission;
 use appliance_resources::packet::TCP;
 use appliance_resources::rule_text::ANYWHERE;
 use appliance_resources::services::port_text;
@@ -34,11 +33,6 @@ pub(crate) struct Row {
     revision: Option<u64>,
     /// The command or the policy, or else why the port is open without one.
     pub(crate) rule: String,
-    #[serde(skip)]
-    pub(crate) usage: Option<RuleUsage>,
-    /// Whether the command `allow` has written the rule.
-    #[serde(skip)]
-    pub(crate) is_from_allow: bool,
 }
 
 /// One row for each thing that opens a port: a gap, a failsafe port, a port of the cluster, a rule, or an exemption that needs no rule.
@@ -111,8 +105,6 @@ impl Row {
             comment: comment.clone().unwrap_or_default(),
             last_use: usage.and_then(|usage| usage.last_seconds_ago).map(time).unwrap_or_default(),
             watched_seconds: usage.map(|usage| usage.watched_seconds),
-            usage: *usage,
-            is_from_allow: command.is_some() && admission::nat_name(&policy.name).is_none(),
             ..row.with_change(change.as_ref())
         }
     }

@@ -1,4 +1,4 @@
-//! Formats one rule as the cells of a table, for `status` in a pipe and for `report`. The cells describe it from the side of its host.
+//! Formats one rule as the cells of a table, for `unused` and for the data of `report`. The cells describe it from the side of its host.
 
 use appliance_resources::rule::interface;
 use appliance_resources::rule_text::{ANYWHERE, RuleText, peers_text};

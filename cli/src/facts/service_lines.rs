@@ -1,9 +1,6 @@
-//! Builds the lines that list the services of a host, such as `Listening, open: 443/tcp (nginx)`, for `status` and the preview of
-//! `protect`.
+//! Builds the lines about the services of a host that have a fault, such as `Cannot send: 67/udp (dnsmasq)`.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use appliance_analysis::exposure::{Audience, Exposure, Service};
+use appliance_analysis::exposure::{Exposure, Service};
 use appliance_resources::name_list::first_names;
 use appliance_resources::services::{port_text, protocol_text};
 
@@ -25,36 +22,10 @@ impl ServiceLines<'_> {
         self.exposure.services.iter().chain(&self.exposure.protocols)
     }
 
-    /// The line with the services for which `is_listed` holds. It says `nothing` if there are none.
-    pub(crate) fn always(&self, kind: FactKind, is_listed: impl Fn(&Service) -> bool) -> Fact {
-        let names = self.names(is_listed);
-        Fact::new(kind, if names.is_empty() { "nothing" } else { &names })
-    }
-
-    /// Like `always`, but without a line if no service is listed.
+    /// The line with the services for which `is_listed` holds, if there are any.
     pub(crate) fn if_any(&self, kind: FactKind, is_listed: impl Fn(&Service) -> bool) -> Option<Fact> {
         let names = self.names(is_listed);
         (!names.is_empty()).then(|| Fact::new(kind, names))
-    }
-
-    /// The lines about the services that are open only at some interfaces, only for guests or only through a gap, followed by the `faults`.
-    pub(crate) fn restrictions(&self) -> Vec<Fact> {
-        let mut by_interfaces: BTreeMap<BTreeSet<&str>, Vec<String>> = BTreeMap::new();
-        for service in self.all().filter(|service| service.audience == Some(Audience::Interfaces)) {
-            let interfaces = service.open_on.iter().map(|open| open.interface.as_str()).collect();
-            by_interfaces.entry(interfaces).or_default().push(self.describe(service));
-        }
-        let mut lines = Vec::new();
-        for (interfaces, services) in by_interfaces {
-            let kind = FactKind::OnlyOn { interfaces: first_names(interfaces, INTERFACES_MAX) };
-            lines.push(Fact::new(kind, first_names(services, self.limit)));
-        }
-        lines.extend(
-            self.if_any(FactKind::OnlyForGuests, |service| service.audience == Some(Audience::Guests)),
-        );
-        lines.extend(self.if_any(FactKind::OpenByGap, |service| service.is_open_by_gap));
-        lines.extend(self.faults());
-        lines
     }
 
     /// The lines about the services that cannot work, although their port is open.

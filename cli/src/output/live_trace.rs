@@ -1,4 +1,4 @@
-//! The answer of `trace --live` as text: the verdict, and for each host the packets with the rules that they met.
+//! The answer of `trace --live -o wide`: the verdict, and for each host the packets with the rules that they met.
 
 use appliance_protocol::queries::trace::received::{Host, LiveStep, LiveTraceStatus, Packet};
 use appliance_resources::text::printable;

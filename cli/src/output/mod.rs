@@ -1,10 +1,7 @@
-//! Turns objects and results into the text that programs read from a pipe. Nothing here prints or chooses an exit code.
+//! The formats that are no views: those of calicoctl and kubectl, data, and the details of `-o wide`. Nothing here prints.
 //!
-//! Scripts parse this text, so it must stay compatible. For `get`, `columns` selects the cells for each kind and `table` aligns them;
-//! `json` prints whole objects, and `go_template` what a template selects. `summary` has the messages at the end of a command.
-//! `boxed_table` and `wrapped_text` are the older layout of `ctl endpoint`.
-//!
-//! Most other files print the result of the command with their name. What they share with the views for people is in `facts`.
+//! For `get`, `columns` selects the cells for each kind and `table` aligns them; `json` prints whole objects, and `go_template` what a
+//! template selects. `summary` has the messages at the end of a command. `boxed_table` and `wrapped_text` are the layout of `ctl endpoint`.
 
 pub(crate) mod boxed_table;
 pub(crate) mod closed_ports;
@@ -12,18 +9,10 @@ pub(crate) mod cluster_status;
 pub(crate) mod columns;
 mod control_characters;
 pub(crate) mod csv;
-mod fact_line;
 mod go_float;
 pub(crate) mod go_template;
-pub(crate) mod impact;
-pub(crate) mod import;
 pub(crate) mod json;
-mod list_ages;
 pub(crate) mod live_trace;
-pub(crate) mod preview;
-pub(crate) mod report;
-mod rule_table;
-pub(crate) mod status;
 pub(crate) mod summary;
 pub(crate) mod table;
 pub(crate) mod test_report;

@@ -4,6 +4,7 @@
 //! column.
 
 use super::printable;
+use serde_json::Value;
 
 /// tabwriter's `minwidth`.
 const WIDTH_MIN: usize = 5;
@@ -18,6 +19,13 @@ pub(crate) struct Table {
 }
 
 impl Table {
+    /// The rows as objects, whose fields are named after the headings.
+    pub(crate) fn data(&self) -> Value {
+        let names = Vec::from_iter(self.headings.iter().map(|heading| heading.to_lowercase()));
+
+        self.rows.iter().map(|row| Value::from_iter(names.iter().zip(row.iter().cloned()))).collect()
+    }
+
     pub(crate) fn new(headings: &[&str], rows: Vec<Vec<String>>) -> Table {
         Table { headings: headings.iter().map(|heading| heading.to_string()).collect(), rows }
     }

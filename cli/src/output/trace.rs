@@ -1,4 +1,4 @@
-//! The answer of `trace` in a pipe: the verdict, and for each endpoint what was considered and what decided.
+//! The answer of `trace -o wide`: the verdict, and for each endpoint what was considered and what decided.
 
 use appliance_protocol::queries::trace::received::{Choice, Half, LiveStep, TraceStatus};
 use appliance_resources::packet::origin::{Change, Reference};

@@ -4,7 +4,6 @@ use serde_json::json;
 
 use super::trial::{DRY_RUN, at_terminal, in_session, node, ready_for_trial, transaction};
 use super::*;
-use crate::views::screen::Screen;
 
 const COMMIT: &str = "POST /apis/appliance/v1/transactions?fieldValidation=Strict";
 const UNKNOWN: &str = "it is unknown whether this change can lock you out";
@@ -161,7 +160,7 @@ fn trial_does_not_reuse_the_preview_of_a_direct_write() {
     node.answers(preview, 201, json!({"status": {"changed": false}}));
     node.answers("POST /apis/appliance/v1/commands", 201, json!({"status": {"changed": false}}));
 
-    node.ctl_in("undo 5 --detach", "", |env| env.console.screens.out = Some(Screen::PLAIN));
+    node.ctl("undo 5 --detach");
     let previews = node.sent().into_iter().filter(|(request, _)| request == preview);
     assert_eq!(Vec::from_iter(previews.map(|(_, body)| body["spec"]["trial"].is_string())), [false, true]);
 }

@@ -117,12 +117,12 @@ impl Correction {
         text
     }
 
-    /// Adds the advice to the error of the command. Only people see it: the result of `--json` keeps the released text.
+    /// Adds the advice to the error of the command.
     pub(crate) fn explain(&self, error: Message, program: &str) -> Message {
         if self.can_be_right {
-            error.either("", format!(". {}", self.text(program)))
+            error.then(format!(". {}", self.text(program)))
         } else {
-            Message::default().either(error.to_string(), self.text(program))
+            Message::from(self.text(program))
         }
     }
 }

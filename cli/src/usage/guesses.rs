@@ -157,7 +157,7 @@ mod tests {
         let error = Calicoctl::try_parse_from([&["appliance".to_owned()], &words[..]].concat()).err();
 
         let reply = reply_to_verb(&typed).or_else(|| reply_to_guess(&words, &error?));
-        reply.map(|reply| reply.for_people())
+        reply.map(|reply| reply.to_string())
     }
 
     #[test]
@@ -211,7 +211,7 @@ mod tests {
     #[test]
     fn misuse_gets_a_hint_only_in_its_exact_form() {
         let hint = |line: &str| {
-            of_misuse(&Vec::from_iter(line.split(' '))).map(|hint| hint.for_people()).unwrap_or_default()
+            of_misuse(&Vec::from_iter(line.split(' '))).map(|hint| hint.to_string()).unwrap_or_default()
         };
 
         assert!(
@@ -262,8 +262,7 @@ mod tests {
 
     #[test]
     fn reply_to_a_flag_keeps_the_command() {
-        let reply =
-            |command, flag| of_flag(command, flag).map(|reply| reply.for_people()).unwrap_or_default();
+        let reply = |command, flag| of_flag(command, flag).map(|reply| reply.to_string()).unwrap_or_default();
 
         assert!(reply("deny", "--source").ends_with("appliance deny PORT --from WHO"));
         assert!(reply("block", "--ttl=1h").ends_with("appliance block ADDRESS --for 2h"));

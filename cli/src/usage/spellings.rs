@@ -2,10 +2,7 @@
 //!
 //! Each of these spellings would otherwise be an error, so no valid command line changes its meaning here.
 
-use clap::{CommandFactory, Parser};
-
 use super::command_position;
-use crate::args::Calicoctl;
 
 /// Words that stand for another command.
 pub(super) const ALIASES: [(&str, &str); 5] = [
@@ -89,7 +86,7 @@ pub(crate) fn rewrite(mut words: Vec<String>) -> Vec<String> {
         words.remove(flag + 1);
     }
     add_duration_of_trial(&mut words, &command);
-    with_json_as_format(words)
+    words
 }
 
 /// Rewrites `-o pretty` and `-o plain` to the global `--output-form`, because the other values of `-o` differ from command to command.
@@ -140,23 +137,6 @@ fn add_duration_of_trial(words: &mut Vec<String>, command: &str) {
     }
 }
 
-/// Rewrites `--json` to `-o json` for a command that only reads. The commands that write have `--json` itself.
-fn with_json_as_format(words: Vec<String>) -> Vec<String> {
-    let Some(position) = flag_position(&words, "--json") else { return words };
-    let line = |words: &[String]| [&["appliance".to_owned()], words].concat();
-
-    let parsed = Calicoctl::try_parse_from(line(&words));
-    let only_reads = parsed.is_ok_and(|parsed| parsed.args.command.is_some_and(|command| !command.writes()));
-    if !only_reads {
-        return words;
-    }
-
-    let mut as_format = words.clone();
-    as_format.remove(position);
-    as_format.extend(["-o", "json"].map(str::to_owned));
-    if Calicoctl::command().try_get_matches_from(line(&as_format)).is_ok() { as_format } else { words }
-}
-
 /// The index of a flag. It skips the value of `--comment` and the words after `--`, which are the only ones that can look like a flag.
 fn flag_position(words: &[String], flag: &str) -> Option<usize> {
     let flags = words.iter().enumerate().take_while(|(_, word)| *word != "--");
@@ -167,7 +147,10 @@ fn flag_position(words: &[String], flag: &str) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser;
+
     use super::*;
+    use crate::args::Calicoctl;
 
     fn rewritten(line: &str) -> String {
         rewrite(line.split(' ').map(str::to_owned).collect()).join(" ")
@@ -177,13 +160,12 @@ mod tests {
     fn first_guesses_become_commands_that_the_parser_accepts() {
         for (typed, meant) in [
             ("rules db1", "status -o wide db1"),
-            ("rules --json", "status -o json"),
-            ("app list --json", "services -o json"),
+            ("rules --json", "status --json"),
+            ("app list --json", "services --json"),
             ("app info Samba", "services Samba"),
             ("--socket s hosts", "--socket s status --all"),
             ("logs db1 -w", "drops db1 -w"),
             ("confirm t-1 --at-console", "trial confirm t-1 --at-console"),
-            ("--json status db1", "status db1 -o json"),
             ("-o json trial status", "trial status -o json"),
             ("-o pretty history", "--output-form=pretty history"),
             ("allow 80 --output=plain", "allow 80 --output-form=plain"),
@@ -207,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn released_command_lines_keep_their_meaning() {
+    fn valid_command_lines_keep_their_meaning() {
         for line in [
             "allow 80 --json",
             "allow 80 --comment --json",

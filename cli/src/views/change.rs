@@ -2,11 +2,10 @@
 
 use appliance_resources::command::CommandStatus;
 use appliance_resources::command_result::{DifferenceLine, ResultAction, ResultLine, Sign};
-use appliance_resources::expiry::Time;
 
 use super::page::{INDENT, Page, Span};
 use super::screen::{Mark, Screen, Tone};
-use super::words::left;
+use crate::facts::clock::Clock;
 use crate::facts::lagging::{Intent, NotInForce};
 
 /// How a change was made.
@@ -19,7 +18,7 @@ pub(crate) enum Made {
 
 impl Made {
     /// The suffix for each message of the node, because the message itself does not say whether the change is stored.
-    pub(crate) fn suffix(self) -> &'static str {
+    fn suffix(self) -> &'static str {
         match self {
             Made::Stored => "",
             Made::OnTrial => " (on trial)",
@@ -34,20 +33,20 @@ pub(crate) fn results(
     status: &CommandStatus,
     made: Made,
     missing: Option<(NotInForce, Intent)>,
-    now: Time,
+    clock: Clock,
 ) -> Page {
     let mark = if missing.is_some() { Mark::Attention } else { Mark::Done };
     let share = missing.as_ref().map(|(missing, _)| missing.share()).unwrap_or_default();
 
     let mut page = Page::new(screen);
     for (index, message) in status.messages.iter().enumerate() {
-        // An older node sends only the messages.
+        // A command such as `rollback` has messages without results.
         let Some(result) = status.results.get(index) else {
             page.message(0, format!("{message}{}", made.suffix()), Tone::Plain);
             continue;
         };
 
-        let text = sentence(result, made, now).unwrap_or_else(|| message.clone());
+        let text = sentence(result, made, clock).unwrap_or_else(|| message.clone());
         let is_real_change = made != Made::DryRun && verbs(result).is_some();
         if is_real_change {
             page.paragraph(0, &[page.mark(mark), Span::plain(text + &share + made.suffix())]);
@@ -63,10 +62,10 @@ pub(crate) fn results(
 }
 
 /// The sentences of a dry run, without layout.
-pub(crate) fn preview(status: &CommandStatus, now: Time) -> Vec<String> {
+pub(crate) fn preview(status: &CommandStatus, clock: Clock) -> Vec<String> {
     let mut lines = status.messages.clone();
     for (line, result) in lines.iter_mut().zip(&status.results) {
-        if let Some(text) = sentence(result, Made::DryRun, now) {
+        if let Some(text) = sentence(result, Made::DryRun, clock) {
             *line = text;
         }
     }
@@ -74,8 +73,8 @@ pub(crate) fn preview(status: &CommandStatus, now: Time) -> Vec<String> {
 }
 
 /// Our sentence for one result. `None` if the message of the node is shown as it is.
-fn sentence(result: &ResultLine, made: Made, now: Time) -> Option<String> {
-    let details = result.details(&|end| match end.parse().ok().and_then(|end| left(end, now)) {
+fn sentence(result: &ResultLine, made: Made, clock: Clock) -> Option<String> {
+    let details = result.details(&|end| match end.parse().ok().and_then(|end| clock.left(end)) {
         Some(left) => format!("for {left}"),
         None => format!("until {end}"),
     });
@@ -149,11 +148,6 @@ pub(crate) fn difference(screen: Screen, heading: Option<&str>, status: &Command
         page.message(0, heading, Tone::Strong);
     }
 
-    // An older node sends only the text.
-    if status.difference_lines.is_empty() {
-        status.difference.iter().for_each(|line| page.verbatim(INDENT, &Span::plain(line)));
-    }
-
     for DifferenceLine { sign, subject } in &status.difference_lines {
         let tone = match sign {
             Sign::Added => Tone::Good,
@@ -174,13 +168,14 @@ mod tests {
 
     use super::ResultAction::{Allow, Block, Protect, Remove};
     use super::*;
+    use appliance_resources::expiry::Time;
 
     /// 2027-01-01T12:00:00Z.
     const NOW: Time = Time(1_798_804_800);
     const IN_AN_HOUR: Option<Time> = Some(Time(NOW.0 + 3_601));
 
     fn shown(status: &CommandStatus, made: Made) -> String {
-        results(Screen::PLAIN, status, made, None, NOW).finish()
+        results(Screen::PLAIN, status, made, None, Clock::relative(NOW)).finish()
     }
 
     fn check(result: ResultLine, made: Made, expected: &str) {
@@ -199,7 +194,14 @@ mod tests {
         let missing = NotInForce::Change(serde_json::from_value(response).unwrap());
 
         assert_eq!(
-            results(Screen::PLAIN, &status, Made::Stored, Some((missing, Intent::Closes)), NOW).finish(),
+            results(
+                Screen::PLAIN,
+                &status,
+                Made::Stored,
+                Some((missing, Intent::Closes)),
+                Clock::relative(NOW)
+            )
+            .finish(),
             "! Blocked 192.0.2.1, on 1 of 2 hosts\n  db2 has not answered for 3 h. What is open there stays open until it returns.\n"
         );
     }

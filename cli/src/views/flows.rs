@@ -16,7 +16,8 @@ use super::port_runs::{self, Run};
 use super::remedy;
 use super::screen::{Mark, Screen, Tone};
 use super::table::{Cell, cell, plain};
-use super::words::{age, duration, many, number};
+use super::words::{duration, many, number};
+use crate::facts::clock::Clock;
 
 /// Upper limit for the suggested commands below the table, unless the view is wide.
 const REMEDIES_MAX: usize = 3;
@@ -33,6 +34,7 @@ pub(crate) struct Wanted {
     pub(crate) cluster_servers: BTreeSet<SocketAddr>,
     pub(crate) is_wide: bool,
     pub(crate) rows_max: usize,
+    pub(crate) clock: Clock,
 }
 
 impl Wanted {
@@ -113,17 +115,17 @@ pub(crate) fn render(screen: Screen, traffic: &HostTraffic, wanted: &Wanted) -> 
         );
     }
 
-    remedies(&mut page, &listed, if wanted.is_wide { usize::MAX } else { REMEDIES_MAX });
+    remedies(&mut page, &listed, screen.detail(wanted.is_wide).limit(REMEDIES_MAX));
     page
 }
 
 /// One line for each flow, for a watch.
-pub(crate) fn lines(screen: Screen, flows: &[Flow], wanted: &Wanted) -> Page {
+pub(crate) fn lines(screen: Screen, flows: &[Flow], wanted: &Wanted, clock: Clock) -> Page {
     let mut page = Page::new(screen);
     for flow in flows.iter().filter(|flow| wanted.lists(flow)) {
         let mut spans = vec![Span::plain(format!("{} to {}, {}: ", client(flow), server(flow), port(flow)))];
         let names_verdict = true;
-        spans.extend(why(&page, flow, names_verdict));
+        spans.extend(why(&page, flow, names_verdict, clock));
         page.paragraph(0, &spans);
     }
     page
@@ -152,12 +154,12 @@ fn row(page: &Page, run: &Run, wanted: &Wanted) -> Vec<Cell> {
         end(server(flow), &description.destination_name, flow.key.destination),
         service,
         plain(number(flow.count.max(flow.open))),
-        plain(age(flow.last_seconds_ago.into())),
-        why(page, flow, wanted.has_allowed),
+        plain(wanted.clock.ago(flow.last_seconds_ago).trim_end_matches(" ago")),
+        why(page, flow, wanted.has_allowed, wanted.clock),
     ]
 }
 
-/// The name of the client. An older node sends no names, so its flows show the address.
+/// The name of the client, or its address.
 pub(super) fn client(flow: &Flow) -> String {
     flow.description.client.clone().unwrap_or_else(|| flow.key.source.to_string())
 }
@@ -184,7 +186,7 @@ pub(super) fn port(flow: &Flow) -> String {
 
 /// The cell WHY: the verdict, the rule that has decided, and remarks. Without `names_verdict`, "denied" is omitted, because the table has
 /// only denied flows.
-fn why(page: &Page, flow: &Flow, names_verdict: bool) -> Cell {
+fn why(page: &Page, flow: &Flow, names_verdict: bool, clock: Clock) -> Cell {
     let Description { why, command, .. } = &flow.description;
     let is_command = why.is_some() && command.is_some() && flow.decision.check.is_none();
     let cause = why.clone().unwrap_or_else(|| flow.decision.cause().text());
@@ -206,7 +208,7 @@ fn why(page: &Page, flow: &Flow, names_verdict: bool) -> Cell {
     match (flow.decision.verdict, flow.answered_seconds_ago) {
         _ if flow.allowed_now => remarks.push("allowed now".to_owned()),
         (Outcome::Deny, Some(seconds)) => {
-            remarks.push(format!("worked until {} ago", duration(seconds.into())));
+            remarks.push(format!("worked until {}", clock.ago(seconds)));
         }
         (Outcome::Allow, _) if flow.open > 0 => remarks.push(format!("{} open", flow.open)),
         (Outcome::Allow, _) if flow.answered == 0 => remarks.push("no answer".to_owned()),
@@ -246,11 +248,10 @@ fn noise(traffic: &HostTraffic, hidden: &[&Flow], wanted: &Wanted) -> Vec<String
 fn remedies(page: &mut Page, listed: &[Run], limit: usize) {
     let mut known = BTreeSet::new();
     for run @ Run { flow, .. } in listed {
-        let Some(text) = &flow.description.remedy else { continue };
-        let advice = flow.description.advice.as_ref();
+        let Some(advice) = &flow.description.advice else { continue };
         if known.len() < limit && known.insert(flow.description.remedies()) {
             let connection = format!("{} from {}", ports(run), client(flow));
-            remedy::show(page, &connection, text, advice);
+            remedy::show(page, &connection, advice);
 
             // One remedy can admit several flows, which can have different obstacles, such as a port on which no program listens.
             let descriptions = listed.iter().map(|other| &other.flow.description);

@@ -7,10 +7,12 @@ use appliance_resources::{
 };
 
 use super::page::{INDENT, Page, Span};
+use super::port_cells::lines;
 use super::screen::{Screen, Tone};
 use super::table::{Cell, cell, plain};
-use super::words::since;
 use crate::change_number::shorten;
+use crate::facts::clock::Clock;
+use crate::facts::detail::Detail;
 
 /// The prefix of an author that is a node.
 const NODE: &str = "system:node:";
@@ -25,16 +27,23 @@ pub(crate) fn is_bookkeeping(spec: &RevisionSpec) -> bool {
 }
 
 /// The table of changes. `current` is the newest revision of the store, which is needed to shorten the numbers of changes.
-pub(crate) fn render(screen: Screen, revisions: &[Revision], current: u64, now: Time, is_wide: bool) -> Page {
+pub(crate) fn render(
+    screen: Screen,
+    revisions: &[Revision],
+    current: u64,
+    clock: Clock,
+    is_wide: bool,
+) -> Page {
     let mut page = Page::new(screen);
     if revisions.is_empty() {
         page.message(0, "The history has no such change.", Tone::Plain);
         return page;
     }
 
+    let detail = screen.detail(is_wide);
     let mut rows = Vec::new();
     for Revision { metadata, spec } in revisions {
-        let mut actions = actions(spec, if is_wide { usize::MAX } else { COMMANDS_MAX });
+        let mut actions = actions(spec, detail.limit(COMMANDS_MAX));
         if !spec.reason.is_empty()
             && !spec.is_join
             && let Some(last) = actions.last_mut()
@@ -42,27 +51,29 @@ pub(crate) fn render(screen: Screen, revisions: &[Revision], current: u64, now: 
             last.push(Span::new(format!("  \"{}\"", reason(&spec.reason)), Tone::Faint));
         }
 
-        let when = if is_wide { spec.time.clone() } else { since(&spec.time, now) };
+        let when = if is_wide { spec.time.clone() } else { clock.since(&spec.time) };
         let number = match metadata.name.parse() {
-            Ok(number) if !is_wide => shorten(number, current),
+            Ok(number) if detail == Detail::Short => shorten(number, current),
             _ => metadata.name.clone(),
         };
-        // Only the first row of a change has these cells. `take` leaves empty ones for its further rows.
-        let mut first_cells = [cell(number, Tone::Strong), plain(when), plain(who(spec))];
-        for action in actions {
-            rows.push(std::mem::take(&mut first_cells).into_iter().chain([action]).collect());
-        }
+        let start = vec![cell(number, Tone::Strong), plain(when), plain(who(spec))];
+        rows.extend(lines(screen, start, actions.into_iter().map(|action| vec![action])));
     }
     page.table(&["CHANGE", "WHEN", "WHO", "WHAT"], &rows);
     page
 }
 
 /// One change with all its commands. `typed` is its number in the form that the user has chosen.
-pub(crate) fn of_one(screen: Screen, Revision { metadata, spec }: &Revision, typed: &str, now: Time) -> Page {
+pub(crate) fn of_one(
+    screen: Screen,
+    Revision { metadata, spec }: &Revision,
+    typed: &str,
+    clock: Clock,
+) -> Page {
     let mut page = Page::new(screen);
     page.message(0, format!("Change {}", metadata.name), Tone::Strong);
 
-    let age = since(&spec.time, now);
+    let age = clock.since(&spec.time);
     let place = if spec.host.is_empty() || spec.host == who(spec) {
         String::new()
     } else {

@@ -5,7 +5,6 @@ use appliance_protocol::queries::exposure::ExposureStatus;
 use appliance_protocol::status::MemberStatus;
 use appliance_resources::Message;
 use appliance_resources::compact::CompactSort;
-use appliance_resources::expiry::Time;
 use appliance_resources::host::state::Protection;
 
 use super::page::{INDENT, Page, Span};
@@ -13,7 +12,7 @@ use super::port_cells::state_cell;
 use super::screen::{Screen, Tone};
 use super::status::{BLOCKS_MAX, cluster_facts, labels, remarks, state};
 use super::table::{Cell, cell, plain};
-use super::words::duration;
+use crate::facts::clock::Clock;
 use crate::facts::open_ports::{OpenPorts, PORTS_MAX};
 use crate::facts::{host, port_rows};
 
@@ -23,14 +22,15 @@ const HEADINGS: [&str; 7] = ["HOST", "STATE", "ADDRESS", "SEEN", "OPEN TO ANYONE
 const SEEN: usize = 3;
 const WIDE_SCREEN: usize = 100;
 
-/// `members` has the addresses and the times of the last contact. `limit` turns the length of a list on one screen into the length to show.
+/// `members` has the addresses and the times of the last contact.
 pub(crate) fn render(
     screen: Screen,
     status: &ExposureStatus,
     members: &[MemberStatus],
-    now: Time,
-    limit: impl Fn(usize) -> usize,
+    clock: Clock,
+    is_wide: bool,
 ) -> Page {
+    let detail = screen.detail(is_wide);
     let mut page = Page::new(screen);
     let mut hosts: Vec<&HostExposure> = status.hosts.iter().collect();
     // The key says whether a host is healthy. `false` sorts first.
@@ -40,7 +40,7 @@ pub(crate) fn render(
 
     let member = |host: &HostExposure| members.iter().find(|member| member.name == host.name);
     let mut rows: Vec<_> =
-        hosts.iter().map(|host| row(&page, host, member(host), limit(PORTS_MAX))).collect();
+        hosts.iter().map(|host| row(&page, host, member(host), clock, detail.limit(PORTS_MAX))).collect();
     let mut headings = HEADINGS.to_vec();
 
     // SEEN says "now" for each host that answers, so a narrow screen has a line for each of the others instead.
@@ -56,13 +56,13 @@ pub(crate) fn render(
     page.separate();
     for host in hosts {
         problems(&mut page, host);
-        if is_narrow && let Some(age) = last_contact(host, member(host)) {
+        if is_narrow && let Some(age) = last_contact(host, member(host), clock) {
             page.message(INDENT, format!("{} was last seen {age}.", host.name), Tone::Warning);
         }
         remarks(&mut page, host);
     }
 
-    let facts = cluster_facts(status, now, limit(BLOCKS_MAX));
+    let facts = cluster_facts(status, clock, detail.limit(BLOCKS_MAX));
     page.facts(&facts);
     page.message(
         INDENT,
@@ -88,11 +88,17 @@ pub(super) fn address(member: &MemberStatus) -> &str {
     address.map_or("", |(address, _port)| address.trim_matches(['[', ']']))
 }
 
-fn row(page: &Page, host: &HostExposure, member: Option<&MemberStatus>, ports_max: usize) -> Vec<Cell> {
+fn row(
+    page: &Page,
+    host: &HostExposure,
+    member: Option<&MemberStatus>,
+    clock: Clock,
+    ports_max: usize,
+) -> Vec<Cell> {
     let (mark, word) = state(host.state().protection);
     let address = member.map_or("", address);
 
-    let seen = match last_contact(host, member) {
+    let seen = match last_contact(host, member, clock) {
         Some(age) => cell(age, Tone::Warning),
         None => plain(if host.answered { "now" } else { "" }),
     };
@@ -105,8 +111,8 @@ fn row(page: &Page, host: &HostExposure, member: Option<&MemberStatus>, ports_ma
     vec![cell(&host.name, Tone::Strong), state, plain(address), seen, to_anyone, to_some, plain(labels(host))]
 }
 
-/// How long ago the cluster has heard of a host that does not answer now.
-fn last_contact(host: &HostExposure, member: Option<&MemberStatus>) -> Option<String> {
+/// When the cluster has last heard of a host that does not answer now.
+fn last_contact(host: &HostExposure, member: Option<&MemberStatus>, clock: Clock) -> Option<String> {
     if host.answered {
         return None;
     }
@@ -114,5 +120,5 @@ fn last_contact(host: &HostExposure, member: Option<&MemberStatus>) -> Option<St
     let member = member?;
     let milliseconds = member.last_contact_ms.or(member.reported_ms)?;
 
-    Some(format!("{} ago", duration(milliseconds / 1_000)))
+    Some(clock.ago(milliseconds / 1_000))
 }

@@ -30,7 +30,7 @@ fn add_item(page: &mut Page, item: &Item) {
         Item::Shell(line) => line,
     };
 
-    let text = line.text().for_people();
+    let text = line.text().to_string();
     match line {
         ShellLine::Command(_) => page.paragraph(INDENT, &[Span::new(text, Tone::Command)]),
         ShellLine::Commented(..) => page.verbatim(INDENT, &Span::new(text, Tone::Command)),

@@ -1,9 +1,9 @@
-//! What the everyday commands show to a person at a terminal. Programs in a pipe get the texts of `output`, which must not change.
+//! What the everyday commands show, on a terminal and in a pipe.
 //!
-//! A view writes to a [`page::Page`], which knows the width and the colours of its [`screen::Screen`]. [`words`] has the times and the
-//! phrases that all views share. The words for a rule and for a verdict come from the node (`appliance_analysis::words`).
+//! A view writes to a [`page::Page`], which knows the style of its [`screen::Screen`]. [`words`] has the phrases that all views share. The
+//! words for a rule and for a verdict come from the node (`appliance_analysis::words`).
 //!
-//! Nothing here prints, or asks a node. A view takes its rows from `facts`, as its counterpart in `output` does.
+//! Nothing here prints, or asks a node. A view takes its rows from `facts`, as the web page does.
 //!
 //! A new everyday command needs a view here, a line in `cli/testdata/views/situations.sh`, a step in `tests/it/terminal/first_hour.rs`,
 //! and a step in `tests/bench/src/programs/scaling.rs`, which runs it at two sizes.

@@ -105,6 +105,13 @@ impl Page {
         page
     }
 
+    /// A page that has only a table in the layout of calicoctl.
+    pub(crate) fn of_table(screen: Screen, table: &str) -> Page {
+        let mut page = Page::new(screen);
+        page.verbatim_lines(table);
+        page
+    }
+
     pub(crate) fn screen(&self) -> Screen {
         self.screen
     }
@@ -154,6 +161,10 @@ impl Page {
         self.advance_to(indent);
         self.push(&span.text, span.tone);
         self.end_line();
+    }
+
+    pub(crate) fn verbatim_lines(&mut self, text: &str) {
+        text.lines().for_each(|line| self.verbatim(0, &Span::plain(line.trim_end())));
     }
 
     /// Facts with their titles in one column.

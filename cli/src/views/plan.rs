@@ -9,7 +9,7 @@ use unicode_width::UnicodeWidthStr;
 use super::page::{INDENT, Page, Span};
 use super::screen::{Screen, Tone};
 use crate::facts::plan::{self, PlanRow, PlanTable, Sign};
-use crate::facts::{impact, preview};
+use crate::facts::preview;
 
 /// Blanks between two columns.
 const GAP: usize = 2;
@@ -41,7 +41,7 @@ impl PlanView<'_> {
         if plan.is_empty() {
             page.message(0, "This change opens and closes nothing.", Tone::Plain);
         }
-        for table in plan::tables(plan, self.is_wide) {
+        for table in plan::tables(plan, screen.detail(self.is_wide)) {
             page.separate();
             self.add_table(&mut page, plan, &table);
         }
@@ -49,15 +49,17 @@ impl PlanView<'_> {
         self.add_notes(&mut page, plan.change.groups.len() > 1);
 
         if !self.broken_tests.is_empty() {
-            let section = impact::broken_tests(self.broken_tests);
             page.separate();
-            page.message(0, format!("{}:", section.title), Tone::Bad);
-            section.rows.iter().for_each(|row| page.paragraph(INDENT, &[Span::plain(row)]));
+            page.message(0, "Test cases that the change breaks:", Tone::Bad);
+            for case in self.broken_tests {
+                page.paragraph(INDENT, &[Span::plain(format!("{}: {}", case.name(), case.message))]);
+                case.trace.iter().for_each(|line| page.paragraph(2 * INDENT, &[Span::plain(line)]));
+            }
         }
         page
     }
 
-    /// Only the problems of the hosts, for a `protect` that has nothing to change.
+    /// Only the problems of the hosts, for a `protect` without a plan.
     pub(crate) fn without_plan(self, screen: Screen) -> Page {
         let mut page = Page::new(screen);
         let needs_names = true;

@@ -2,14 +2,14 @@
 
 use appliance_analysis::exposure::HostExposure;
 use appliance_protocol::queries::exposure::ExposureStatus;
-use appliance_resources::expiry::Time;
 
 use super::hosts;
 use super::page::Page;
 use super::port_cells::{lines, reason_cell, state_cell};
 use super::screen::{Screen, Tone};
-use super::status::{BLOCKS_MAX, cluster_facts};
+use super::status::{BLOCKS_MAX, cluster_facts, remarks};
 use super::table::{cell, plain};
+use crate::facts::clock::Clock;
 use crate::facts::fact::FactKind;
 use crate::facts::port_rows::PortRow;
 
@@ -17,7 +17,7 @@ pub(crate) fn render(
     screen: Screen,
     status: &ExposureStatus,
     hosts: &[(&HostExposure, Vec<PortRow<'_>>)],
-    now: Time,
+    clock: Clock,
 ) -> Page {
     let mut page = Page::new(screen);
 
@@ -30,7 +30,11 @@ pub(crate) fn render(
                 plain(&row.program),
                 state_cell(&row.clients, row.state),
             ];
-            cells.extend(lines(start, row.reasons.iter().map(|reason| vec![reason_cell(reason, now)])));
+            cells.extend(lines(
+                screen,
+                start,
+                row.reasons.iter().map(|reason| vec![reason_cell(reason, clock)]),
+            ));
         }
     }
     page.table(&["HOST", "PORT", "PROGRAM", "OPEN TO", "RULE"], &cells);
@@ -41,8 +45,10 @@ pub(crate) fn render(
     }
 
     // The blocks and the trial qualify the table: its clients include blocked addresses, and its rules include those of an open trial.
-    let mut facts = cluster_facts(status, now, BLOCKS_MAX);
+    let mut facts = cluster_facts(status, clock, screen.detail(false).limit(BLOCKS_MAX));
     facts.retain(|fact| matches!(fact.kind, FactKind::Blocked | FactKind::Trial));
     page.facts(&facts);
+
+    hosts.iter().for_each(|(host, _)| remarks(&mut page, host));
     page
 }

@@ -6,14 +6,9 @@ use appliance_resources::Message;
 use super::page::{INDENT, Page};
 use super::screen::Tone;
 
-/// Adds the remedy for the described `connection`. An older node sends no `remedy`, but only the `text` of one command, and does not say
-/// whether that command alone allows the connection.
-pub(super) fn show(page: &mut Page, connection: &str, text: &str, remedy: Option<&Remedy>) {
+/// Adds the remedy for the described `connection`.
+pub(super) fn show(page: &mut Page, connection: &str, remedy: &Remedy) {
     let start = Message::from(format!("To allow {connection}"));
-    let Some(remedy) = remedy else {
-        return page.message(INDENT, start.then(", begin with: ").shell(text), Tone::Plain);
-    };
-
     if remedy.further.is_empty() {
         let how = if remedy.kind == RemedyKind::RemoveDeny { ", this deny must go: " } else { ": " };
         return page.message(INDENT, start.then(how).ctl(&remedy.command), Tone::Plain);

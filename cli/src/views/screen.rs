@@ -1,17 +1,21 @@
-//! What a terminal can show: its width, colours, and symbols beyond ASCII.
+//! The style of an output: the width, colours and symbols of a terminal, or the plain style of a pipe.
 
 use anstyle::{AnsiColor, Style};
 use serde::Serialize;
 
-/// The width of a screen that does not tell its size. No line is wrapped there.
-pub(crate) const UNLIMITED: usize = 100_000;
+use crate::facts::detail::Detail;
 
-/// The properties of one terminal.
+/// The width of a screen that does not tell its size. No line is wrapped there.
+pub(crate) const UNLIMITED: usize = usize::MAX / 2;
+
+/// The style of one stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Screen {
     pub(crate) width: usize,
     pub(crate) has_colour: bool,
     pub(crate) has_unicode: bool,
+    /// Whether a program may filter the lines or keep them. Then no list is shortened, each row is one line, and times are absolute.
+    pub(crate) is_plain: bool,
 }
 
 /// What a piece of text means. Its colour only repeats what the words say.
@@ -38,8 +42,18 @@ pub(crate) enum Mark {
 }
 
 impl Screen {
-    /// A screen that leaves all text as it is.
-    pub(crate) const PLAIN: Screen = Screen { width: UNLIMITED, has_colour: false, has_unicode: false };
+    /// The style of a pipe.
+    pub(crate) const PLAIN: Screen =
+        Screen { width: UNLIMITED, has_colour: false, has_unicode: false, is_plain: true };
+
+    /// How much a view shows on this screen. `is_wide` stands for `-o wide`.
+    pub(crate) fn detail(&self, is_wide: bool) -> Detail {
+        match (is_wide, self.is_plain) {
+            (true, _) => Detail::Wide,
+            (false, true) => Detail::Whole,
+            (false, false) => Detail::Short,
+        }
+    }
 
     pub(crate) fn paint(&self, text: &str, tone: Tone) -> String {
         let style = if self.has_colour { tone.style() } else { Style::new() };

@@ -19,7 +19,8 @@ use super::page::{INDENT, Page, Span};
 use super::port_cells::{lines, reason_cell, state_cell};
 use super::screen::{Mark, Screen, Tone};
 use super::table::{Cell, plain};
-use super::words::{countdown, left, many, since};
+use super::words::{countdown, many};
+use crate::facts::clock::Clock;
 use crate::facts::fact::{Fact, FactKind};
 use crate::facts::host;
 use crate::facts::open_ports::open_cluster_ports;
@@ -40,25 +41,26 @@ const BY_POLICIES: &str = "by its policies";
 /// The sampled packets that a host has denied in the last hour, by protocol and port.
 pub(crate) type DeniedPackets = BTreeMap<(u8, u16), u64>;
 
-/// The whole view. With `is_wide`, no list is shortened.
+/// The whole view.
 pub(crate) fn of_one_host(
     screen: Screen,
     status: &ExposureStatus,
     host: &HostExposure,
     denied: &DeniedPackets,
-    now: Time,
+    clock: Clock,
     is_wide: bool,
 ) -> Page {
-    let limit = |limit| if is_wide { usize::MAX } else { limit };
+    let detail = screen.detail(is_wide);
+    let limit = |short| detail.limit(short);
     let mut page = Page::new(screen);
     head(&mut page, host);
 
     // The table of ports, and the other rules.
-    let all = host.access.iter().flat_map(|table| port_rows::of(host, table, is_wide));
+    let all = host.access.iter().flat_map(|table| port_rows::of(host, table, detail));
     let (standard, mut rows): (Vec<_>, Vec<_>) = all.partition(|row| row.is_standard);
     let more = port_rows::shorten(&mut rows, limit(ROWS_MAX));
     if !rows.is_empty() {
-        let cells = Vec::from_iter(rows.iter().flat_map(|row| lines_of(row, denied, now)));
+        let cells = Vec::from_iter(rows.iter().flat_map(|row| lines_of(screen, row, denied, clock)));
         page.separate();
         page.table(&["PORT", "PROGRAM", "OPEN TO", "RULE"], &cells);
     }
@@ -67,7 +69,7 @@ pub(crate) fn of_one_host(
         page.message(INDENT, format!("Unknown: {doubt}"), Tone::Warning);
     }
     remarks(&mut page, host);
-    other_rules(&mut page, host, now, limit(ROWS_MAX));
+    other_rules(&mut page, host, clock, limit(ROWS_MAX));
 
     // The facts below the tables.
     let mut facts = open_without_row(host, &standard, is_wide);
@@ -75,11 +77,10 @@ pub(crate) fn of_one_host(
         facts.extend(ServiceLines { exposure: &host.exposure, limit: limit(BLOCKS_MAX) }.faults());
     }
 
-    let network = host::network_facts(host, &nat_without_row(&host.exposure), limit);
-    facts.extend(network.into_iter().filter(|fact| fact.kind != FactKind::Forwarding));
+    facts.extend(host::network_facts(host, &nat_without_row(&host.exposure), limit));
     facts.extend(forwarding_note(host, limit));
 
-    facts.extend(cluster_facts(status, now, limit(BLOCKS_MAX)));
+    facts.extend(cluster_facts(status, clock, limit(BLOCKS_MAX)));
     page.separate();
     page.facts(&facts);
 
@@ -88,8 +89,8 @@ pub(crate) fn of_one_host(
 }
 
 /// The lines of one row in the table of ports.
-fn lines_of(row: &PortRow<'_>, denied: &DeniedPackets, now: Time) -> Vec<Vec<Cell>> {
-    let mut reasons = Vec::from_iter(row.reasons.iter().map(|reason| reason_cell(reason, now)));
+fn lines_of(screen: Screen, row: &PortRow<'_>, denied: &DeniedPackets, clock: Clock) -> Vec<Vec<Cell>> {
+    let mut reasons = Vec::from_iter(row.reasons.iter().map(|reason| reason_cell(reason, clock)));
 
     // Denied packets are worth a remark only if the user may have forgotten a rule.
     if row.state == PortState::Closed
@@ -106,7 +107,7 @@ fn lines_of(row: &PortRow<'_>, denied: &DeniedPackets, now: Time) -> Vec<Vec<Cel
     }
 
     let start = vec![plain(&row.port), plain(&row.program), state_cell(&row.clients, row.state)];
-    lines(start, reasons.into_iter().map(|reason| vec![reason]))
+    lines(screen, start, reasons.into_iter().map(|reason| vec![reason]))
 }
 
 /// The NAT rules that need a line of their own. On a protected host, the tables already have their commands.
@@ -136,13 +137,15 @@ pub(super) fn labels(host: &HostExposure) -> String {
 }
 
 /// The blocks, the lists and the open trial.
-pub(super) fn cluster_facts(status: &ExposureStatus, now: Time, blocks_max: usize) -> Vec<Fact> {
-    let age =
-        |name: &str| status.lists.iter().find(|list| list.name == name).and_then(|list| list_age(list, now));
+pub(super) fn cluster_facts(status: &ExposureStatus, clock: Clock, blocks_max: usize) -> Vec<Fact> {
+    let age = |name: &str| {
+        status.lists.iter().find(|list| list.name == name).and_then(|list| list_age(list, clock))
+    };
     let shown = &status.blocks[..blocks_max.min(status.blocks.len())];
 
-    let mut blocks =
-        Vec::from_iter(shown.iter().map(|one| block(one, if one.list { age(&one.name) } else { None }, now)));
+    let mut blocks = Vec::from_iter(
+        shown.iter().map(|one| block(one, if one.list { age(&one.name) } else { None }, clock)),
+    );
     let more = status.blocks.len() - shown.len() + status.more_blocks;
     if more > 0 {
         blocks.push(format!("and {}", many(more, "more", "more")));
@@ -159,7 +162,7 @@ pub(super) fn cluster_facts(status: &ExposureStatus, now: Time, blocks_max: usiz
     // A list that is shown among the blocks has its age there, and needs no line of its own.
     for list in &status.lists {
         if !shown.iter().any(|block| block.list && block.name == list.name) {
-            let age = list_age(list, now).map(|age| format!(" ({age})")).unwrap_or_default();
+            let age = list_age(list, clock).map(|age| format!(" ({age})")).unwrap_or_default();
             facts.push(Fact::new(FactKind::List, format!("{}{age}", list.name)));
         }
         facts.extend(
@@ -267,7 +270,7 @@ pub(crate) fn remarks(page: &mut Page, host: &HostExposure) {
 }
 
 /// Adds a table for each type of rule that the table of ports lacks, such as outgoing rules.
-fn other_rules(page: &mut Page, host: &HostExposure, now: Time, rules_max: usize) {
+fn other_rules(page: &mut Page, host: &HostExposure, clock: Clock, rules_max: usize) {
     let endpoints = || host.exposure.endpoints.iter();
     let incoming = incoming_rules(&host.exposure);
     let not_enforced = if host.state().is_unprotected() { incoming.collect() } else { Vec::new() };
@@ -296,7 +299,7 @@ fn other_rules(page: &mut Page, host: &HostExposure, now: Time, rules_max: usize
         let rows: Vec<_> = groups
             .iter()
             .take(rules_max)
-            .map(|group| vec![reason_cell(&Reason::of_rules(group), now)])
+            .map(|group| vec![reason_cell(&Reason::of_rules(group), clock)])
             .collect();
 
         if !rows.is_empty() {
@@ -320,9 +323,7 @@ fn open_without_row(host: &HostExposure, standard: &[PortRow<'_>], is_wide: bool
     if host.state().is_unprotected() {
         return Vec::new();
     }
-    let texts = |listed: &[Exemption]| {
-        Vec::from_iter(listed.iter().map(|exemption| exemption.describe().for_people()))
-    };
+    let texts = |listed: &[Exemption]| Vec::from_iter(listed.iter().map(|exemption| exemption.describe()));
 
     let mut incoming = Vec::new();
     if standard.iter().filter_map(|row| row.source).any(|source| source.target.ports == Ports::Ping) {
@@ -353,22 +354,22 @@ fn open_without_row(host: &HostExposure, standard: &[PortRow<'_>], is_wide: bool
     facts
 }
 
-fn block(block: &Block, age: Option<String>, now: Time) -> String {
+fn block(block: &Block, age: Option<String>, clock: Clock) -> String {
     let end = block.expires.as_ref().and_then(|end| end.parse::<Time>().ok());
 
     let mut details = Vec::from_iter(block.list.then(|| many(block.entries, "network", "networks")));
     details.extend(block.host.as_ref().map(|host| format!("only on {host}")));
     details.extend(age);
     details
-        .extend(end.map(|end| left(end, now).map_or(format!("until {end}"), |left| format!("{left} left"))));
+        .extend(end.map(|end| clock.left(end).map_or(format!("until {end}"), |left| format!("{left} left"))));
 
     let name = if block.list { format!("the list {}", block.name) } else { block.name.clone() };
     if details.is_empty() { name } else { format!("{name} ({})", details.join(", ")) }
 }
 
-fn list_age(list: &ListAge, now: Time) -> Option<String> {
+fn list_age(list: &ListAge, clock: Clock) -> Option<String> {
     let time = list.downloaded.as_ref().or(list.changed.as_ref())?;
-    Some(format!("updated {}", since(time, now)))
+    Some(format!("updated {}", clock.since(time)))
 }
 
 /// The one command that the reader most probably needs next.
@@ -407,7 +408,15 @@ mod tests {
         let status = json!({"revision": 1, "hosts": [host], "blocks": [], "moreBlocks": 0});
         let status: ExposureStatus = serde_json::from_value(status).unwrap();
 
-        of_one_host(Screen::PLAIN, &status, &status.hosts[0], &DeniedPackets::new(), Time(0), false).finish()
+        of_one_host(
+            Screen::PLAIN,
+            &status,
+            &status.hosts[0],
+            &DeniedPackets::new(),
+            Clock::relative(Time(0)),
+            false,
+        )
+        .finish()
     }
 
     #[test]

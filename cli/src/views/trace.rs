@@ -80,7 +80,7 @@ pub(crate) fn render(
 
     // Explain the endpoint that denies, or else the last one that has a deciding step.
     let denying = answer.halves.iter().find(|half| half.verdict == Verdict::Deny);
-    let deciding = answer.halves.iter().rfind(|half| deciding_step(half).is_some());
+    let deciding = answer.halves.iter().rfind(|half| half.deciding_step().is_some());
     match (&answer.verdict, denying.or(deciding).or(answer.halves.last())) {
         (Some(_), Some(half)) => decision(&mut page, answer, half, asked, lead),
         (Some(_), None) if lead != Lead::Verdict => {}
@@ -150,13 +150,10 @@ fn stops_allowed(answer: &Answer, remark: &Remark) -> bool {
     }
 }
 
-/// The notes below the answer. An older node sends no typed remarks, so its plain notes are shown.
+/// The notes below the answer.
 fn notes(answer: &Answer) -> Vec<&String> {
-    if answer.remarks.is_empty() {
-        return answer.notes.iter().collect();
-    }
-
-    let denial = answer.halves.iter().find(|half| half.verdict == Verdict::Deny).and_then(deciding_step);
+    let denial =
+        answer.halves.iter().find(|half| half.verdict == Verdict::Deny).and_then(Half::deciding_step);
     let is_only_for_nat = denial.is_some_and(|step| matches!(step.check, Some(Check::OnlyForNat)));
     // The remarks that the view shows in another place are left out.
     let below = answer.remarks.iter().filter(|remark| match remark.kind {
@@ -175,14 +172,6 @@ fn headline(page: &mut Page, verdict: &OpenEnum<Verdict>, rest: Vec<Span>) {
     page.paragraph(0, &[vec![page.mark(mark), Span::new(word, mark.tone())], rest].concat());
 }
 
-/// The step that has decided at an endpoint. An older node does not name it, so then it is the last step that allows or denies.
-fn deciding_step(half: &Half) -> Option<&Step> {
-    match half.decided_by {
-        Some(_) => half.deciding_step(),
-        None => half.steps.iter().rfind(|step| is_final(step.action.as_ref())),
-    }
-}
-
 fn is_final(action: Option<&OpenEnum<Action>>) -> bool {
     matches!(action, Some(OpenEnum::Known(Action::Allow | Action::Deny)))
 }
@@ -190,13 +179,8 @@ fn is_final(action: Option<&OpenEnum<Action>>) -> bool {
 /// Adds the decision of one endpoint: the verdict and its rule, the author of that rule, the closest rules and the remedy. The verdict is
 /// the headline only with `Lead::Verdict`, because the page otherwise has one already.
 fn decision(page: &mut Page, answer: &Answer, half: &Half, asked: &Asked<'_>, lead: Lead) {
-    let step = deciding_step(half);
-    let why = match (&half.why, step) {
-        // Without a deciding step, the words of an older node name a rule that does not match.
-        (Some(why), _) if half.decided_by.is_some() || step.is_some() => why.clone(),
-        (_, Some(step)) => cause(&as_live(step), step.command.as_deref()).text(),
-        (_, None) => words::NO_DENIAL.to_owned(),
-    };
+    let step = half.deciding_step();
+    let why = half.why.as_ref().filter(|_| step.is_some()).map_or(words::NO_DENIAL, String::as_str);
 
     let what = match (half.reply, &half.direction) {
         (true, _) => " for its answer",
@@ -244,8 +228,8 @@ fn decision(page: &mut Page, answer: &Answer, half: &Half, asked: &Asked<'_>, le
     if let Some(remark) = answer.remarks.iter().find(|remark| remark.kind == NoteKind::UnprotectedClient) {
         page.message(INDENT, format!("{}.", remark.text), Tone::Warning);
     }
-    if let Some(text) = &half.remedy {
-        remedy::show(page, "it", text, half.advice.as_ref());
+    if let Some(advice) = &half.advice {
+        remedy::show(page, "it", advice);
     }
 }
 
@@ -253,7 +237,7 @@ fn decision(page: &mut Page, answer: &Answer, half: &Half, asked: &Asked<'_>, le
 /// its protection may well have the label that a rule selects, so such a rule gets no reason.
 pub(crate) fn closest(answer: &Answer, half: &Half, asked: &Asked<'_>) -> Vec<(Cell, Option<String>)> {
     let lacks_rule =
-        deciding_step(half).is_some_and(|step| matches!(step.check, Some(Check::End | Check::EndOfTier)));
+        half.deciding_step().is_some_and(|step| matches!(step.check, Some(Check::End | Check::EndOfTier)));
     let Some((protocol, port)) = asked.service else { return Vec::new() };
     if !lacks_rule || [ICMP, ICMP_V6].contains(&protocol) {
         return Vec::new();

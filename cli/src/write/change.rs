@@ -13,8 +13,7 @@ use crate::error::origin::Origin;
 use crate::manifest::Manifest;
 use crate::object;
 
-/// A list with more addresses counts as long, and is sent only once. An older node that lacks the path of such a request may close the
-/// connection before it can say so.
+/// A list with more addresses counts as long, and is sent only once.
 pub(crate) const SHORT_LIST_MAX: usize = 10_000;
 
 /// The metadata that only a node writes, apart from the version.

@@ -1,7 +1,4 @@
-//! Asks the node what a change would do, and prints the answer. A terminal gets the *plan*, a table of the access that the change opens and
-//! closes. A pipe gets a text only with `--impact`, in the stable form of earlier releases.
-//!
-//! Without `--impact`, this file sends no query for a script.
+//! Asks the node what a change would do, and prints the answer. That is the *plan*, a table of the access that the change opens and closes.
 
 use appliance_analysis::access::Way;
 use appliance_analysis::policy_tests::CaseReport;
@@ -9,17 +6,19 @@ use appliance_host::sockets::listeners;
 use appliance_protocol::queries::impact::{ImpactFlags, ImpactRequest, ImpactStatus, WantedPlan};
 use appliance_protocol::queries::plan::{Plan, PlanStatus};
 use appliance_protocol::request::Request;
-use appliance_resources::{Kind, Message, TrialSpec};
-use serde_json::Value;
+use appliance_resources::{Message, TrialSpec};
+use serde_json::{Value, json};
 
 use super::change::{Change, impact_request};
 use crate::client::Client;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::CommandError;
-use crate::output;
+use crate::facts::plan::tables;
 use crate::response::decode;
+use crate::views::page::Page;
 use crate::views::plan::PlanView;
+use crate::views::screen::Screen;
 
 /// The question about one change.
 pub(crate) struct PlanRequest {
@@ -48,100 +47,67 @@ impl PlanRequest {
         PlanRequest { impact: ImpactRequest::of_confirmation(trial), ..PlanRequest::of(Vec::new()) }
     }
 
-    pub(crate) fn of_join(host: &str) -> PlanRequest {
-        let impact = ImpactRequest { joined: Some(host.to_owned()), ..ImpactRequest::default() };
-
-        PlanRequest { impact, wants_advice: true, is_wide: false, is_strict: false }
+    /// Fetches the plan. A failure only gives a warning. The caller must show the plan, because the console leaves out the warnings that
+    /// repeat it.
+    pub(crate) async fn for_view(&self, env: &mut Environment, client: &Client) -> Option<Planned> {
+        match self.fetch(client).await {
+            Ok(planned) => {
+                env.console.omits_plan_warnings = planned.plan.has_all_rows();
+                Some(planned)
+            }
+            Err(error) => {
+                env.console.warn(unknown_effect(CommandError::from(error).message));
+                None
+            }
+        }
     }
 
-    /// Fetches the plan for a terminal. Returns `None` in a pipe, from an older node, and after a failure, which only gives a warning. The
-    /// caller must show the plan, because the console leaves out the warnings that repeat it.
-    pub(crate) async fn for_terminal(&self, env: &mut Environment, client: &Client) -> Option<Planned> {
-        env.console.screen()?;
-
-        let planned = self.fetch(client).await.unwrap_or_else(|error| {
-            env.console.warn(unknown_effect(CommandError::from(error).message));
-            None
-        })?;
-
-        env.console.omits_plan_warnings = planned.plan.has_all_rows();
-        Some(planned)
-    }
-
-    /// Fetches the plan. `None` for an older node.
-    pub(crate) async fn fetch(&self, client: &Client) -> Result<Option<Planned>, ClientError> {
+    pub(crate) async fn fetch(&self, client: &Client) -> Result<Planned, ClientError> {
         self.read(client, &self.ask(client, WantedPlan::Only).await?)
     }
 
-    /// Prints the result for `--impact`: the plan on a terminal, and the text for scripts otherwise.
+    /// Prints the result for `--impact`. Its JSON also has the connections and the flows from which the plan knows the clients.
     pub(crate) async fn print_impact(
         &self,
         env: &mut Environment,
         client: &Client,
     ) -> Result<(), CommandError> {
-        let has_screen = env.console.screen().is_some();
-        // A terminal needs the plan, and a pipe the impact. A strict check on a terminal and collected output in a pipe need both.
-        let parts = if has_screen && !self.is_strict {
-            WantedPlan::Only
-        } else if has_screen || env.console.collects_output() {
-            WantedPlan::Also
-        } else {
-            WantedPlan::None
-        };
-
+        let parts = if env.console.is_json() { WantedPlan::Also } else { WantedPlan::Only };
         let status = self.ask(client, parts).await.inspect_err(|_| env.console.print_omitted_warnings())?;
-        let planned = if has_screen { self.read(client, &status)? } else { None };
-        let shows_whole_plan = planned.as_ref().is_some_and(|planned| planned.plan.has_all_rows());
-        if !shows_whole_plan {
+        let planned = self.read(client, &status)?;
+
+        if !planned.plan.has_all_rows() {
             env.console.print_omitted_warnings();
         }
-        match planned {
-            Some(planned) => planned.show(env, PlanView::default()),
-            None => print_released(env, client, decode(&status)?),
+        planned.show(env, PlanView::default());
+
+        if env.console.is_json() {
+            for advice in planned.plan.advice.values().flatten() {
+                client.outcome().note_preview(&advice.to_string());
+            }
+            let impact = ImpactStatus { plan: planned.plan.clone(), ..decode(&status)? };
+            env.console.note_json(|| json!({"impact": impact}));
         }
 
-        // The verdicts of endpoints do not show a connection that only gets another translation.
-        if parts == WantedPlan::None
-            && self.changes_nat()
-            && let Some(planned) = self.fetch(client).await?
-        {
-            env.console.out(&output::impact::of_nat(planned.plan));
-        }
-
-        if self.is_strict && !decode::<ImpactStatus>(&status)?.is_complete() {
+        if self.is_strict && !planned.plan.is_complete() {
             return Err("the impact is not completely known".into());
         }
         Ok(())
     }
 
-    fn changes_nat(&self) -> bool {
-        let nat = Kind::NatPolicy.name();
-
-        self.impact.objects.iter().any(|object| object["kind"] == nat)
-            || self.impact.delete.iter().any(|deleted| deleted.kind == nat)
-    }
-
-    /// Sends the query. The response stays JSON, because its type depends on the version of the node.
+    /// Sends the query. The response stays JSON, because its type depends on `plan`.
     async fn ask(&self, client: &Client, plan: WantedPlan) -> Result<Value, ClientError> {
         let _activity = client.progress().begin("asking the hosts whom the change affects");
-        let flags = ImpactFlags {
-            plan,
-            advice: self.wants_advice && plan != WantedPlan::None,
-            ..ImpactFlags::default()
-        };
+        let flags = ImpactFlags { plan, advice: self.wants_advice, ..ImpactFlags::default() };
 
         client.query(&ImpactRequest { flags, ..self.impact.clone() }.with_json_response()).await
     }
 
-    /// Extracts the plan from a response. `None` for an older node, which ignores the parameter and sends its usual status.
-    fn read(&self, client: &Client, status: &Value) -> Result<Option<Planned>, ClientError> {
-        if status.get("plan").is_none() {
-            return Ok(None);
-        }
-
+    fn read(&self, client: &Client, status: &Value) -> Result<Planned, ClientError> {
         let PlanStatus { mut plan, tests } = decode(status)?;
+
         add_programs(client, &mut plan);
-        Ok(Some(Planned { plan, broken_tests: tests, is_wide: self.is_wide }))
+        Ok(Planned { plan, broken_tests: tests, is_wide: self.is_wide })
     }
 }
 
@@ -151,10 +117,8 @@ impl Planned {
     }
 
     pub(crate) fn show(&self, env: &mut Environment, view: PlanView<'_>) {
-        let Some(screen) = env.console.screen() else { return };
-
-        let view = PlanView { is_wide: self.is_wide, broken_tests: &self.broken_tests, ..view };
-        env.console.show(view.render(screen, &self.plan));
+        env.console.note_json(|| json!({"plan": self.data()}));
+        env.console.show(self.render(env.console.screen(), view));
     }
 
     /// The same with an empty line before the result or the question that follows.
@@ -162,24 +126,26 @@ impl Planned {
         self.show(env, view);
         env.console.out("\n");
     }
+
+    pub(crate) fn render(&self, screen: Screen, view: PlanView<'_>) -> Page {
+        PlanView { is_wide: self.is_wide, broken_tests: &self.broken_tests, ..view }
+            .render(screen, &self.plan)
+    }
+
+    /// The plan for `--json`.
+    fn data(&self) -> Value {
+        json!({
+            "tables": tables(&self.plan, Screen::PLAIN.detail(self.is_wide)),
+            "advice": Vec::from_iter(self.plan.advice.values().flatten().map(Message::to_string)),
+            "brokenTests": self.broken_tests,
+            "isComplete": self.plan.is_complete(),
+        })
+    }
 }
 
 /// The warning in place of a plan that has failed.
 pub(crate) fn unknown_effect(why: Message) -> Message {
     Message::from("it is not known what this change opens or closes: ").then(why)
-}
-
-/// Prints the text for scripts, and notes the impact for `--json`.
-fn print_released(env: &mut Environment, client: &Client, mut impact: ImpactStatus) {
-    env.console.out(&output::impact::render(&impact));
-
-    if let Some(plan) = &mut impact.plan {
-        add_programs(client, plan);
-        for advice in plan.advice.values().flatten() {
-            client.outcome().note_preview(&advice.for_people());
-        }
-    }
-    client.outcome().record().impact = Some(impact);
 }
 
 /// Fills in the program names that the node could not find on this host. `ctl` may have the right to inspect more processes than the node.

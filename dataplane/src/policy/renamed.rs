@@ -126,7 +126,7 @@ impl NamingRule<'_> {
             NamingRule::Deny(policy) => {
                 let name = (*policy).to_owned();
                 let title = command_in_name(policy).map_or(name.clone(), |command| format!("\"{command}\""));
-                let rule = Message::from("the rule ").either(&name, title);
+                let rule = Message::from("the rule ").then(title);
                 (name, rule.then(" denies nothing there; remove it, and add it again with that name"))
             }
             NamingRule::Failsafe => (

@@ -376,7 +376,7 @@ fn enforcement_gap(report: &NodeReportStatus) -> Option<Gap> {
         EnforcementState::Disarmed => Some(gap(GapKind::Disarmed, "it is disarmed, so all ports are open")),
         EnforcementState::WaitingForSync | EnforcementState::Failed => {
             let cause = format!(" ({}) {}", report.state.as_str(), report.message);
-            let problem = Message::from("its kernel does not have the current ").either("policy", "rules");
+            let problem = Message::from("its kernel does not have the current rules");
             Some(gap(GapKind::Outdated, problem.then(cause.trim_end())))
         }
     }

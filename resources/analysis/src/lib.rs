@@ -9,13 +9,12 @@
 //! | module | question | used for |
 //! |---|---|---|
 //! | [`access`] | Who can reach which port of a host, and what does a change do to that? | `status` and the plan. New code starts here |
-//! | [`exposure`] | Who can reach each listening socket, and which rules does the host have? | the released fields of `status` and `report` |
-//! | [`released::impact`] | Which verdicts change at each endpoint, whatever the host's network is? | the released text of `--impact` |
+//! | [`exposure`] | Who can reach each listening socket, and which rules does the host have? | `status` and `report` |
 //! | [`effects`] | Where does a change do more, or less, than its author has named? | the warnings after a command |
 //! | [`openings`] | Would the policy of another store open anything, in any network? | the history guard, after a join or a restore |
 //! | [`coverage`] | Does the policy apply to all interfaces of a host at all? | whether a host counts as protected |
 //!
-//! `exposure`, `effects` and `openings` use the search of `access`. `released::impact` has a search of its own, and `coverage` evaluates no rule.
+//! `exposure`, `effects` and `openings` use the search of `access`. `coverage` evaluates no rule.
 //!
 //! The other modules serve single features:
 //!
@@ -33,6 +32,8 @@
 //! I/O, no clock, no threads and no random order.
 
 pub mod access;
+#[cfg(test)]
+mod agreement_tests;
 pub mod blocked_address;
 pub mod coverage;
 pub mod default_forwarding;
@@ -46,7 +47,6 @@ pub mod openings;
 pub mod policy_tests;
 pub mod port_index;
 pub mod prepared_source;
-pub mod released;
 pub mod remedy;
 pub mod replacement;
 pub mod tracer;

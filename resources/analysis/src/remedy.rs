@@ -55,8 +55,8 @@ impl Remedy {
         std::iter::once(self).chain(&self.further)
     }
 
-    /// The command as scripts and older clients get it.
-    pub fn released_text(&self) -> String {
+    /// The whole command line.
+    pub fn command_line(&self) -> String {
         Message::default().ctl(&self.command).to_string()
     }
 }

@@ -192,7 +192,7 @@ fn one(typed: &str, system: &str) -> Result<Ports, Message> {
     }
 
     if parse_net(text).is_some() {
-        let in_rule = format!("a client belongs into a rule: appliance ctl allow PORT --from {text}");
+        let in_rule = format!("a client belongs into a rule: appliance allow PORT --from {text}");
         let problem = Message::from(format!("{text} is an address, not a port; "));
         return Err(problem.hint(Flag::From, format!("write --from {text}"), in_rule));
     }

@@ -13,11 +13,7 @@ use crate::request::{Administration, Encoded, Request, post};
 
 /// Tells an administrator who lists or revokes credentials that old certificates have no record.
 pub fn unrecorded_note() -> Message {
-    Message::default()
-        .either(
-            "Certificates from before the upgrade to feature level 8 have no record. ",
-            "If this cluster is older than version 0.4.0, it may not know its oldest certificates. ",
-        )
+    Message::from("If this cluster is older than version 0.4.0, it may not know its oldest certificates. ")
         .then("They end only when they expire, or with their CA: ")
         .ctl("ca rotate")
 }
@@ -108,8 +104,8 @@ pub struct IssuedToken {
     pub token: String,
     /// The command that starts the node of the new host as a member.
     pub join: String,
-    /// `host:port` of the API at which the new host joins. Older nodes do not send it.
-    pub address: Option<String>,
+    /// `host:port` of the API at which the new host joins.
+    pub address: String,
 }
 
 /// The request for a credential.

@@ -18,12 +18,14 @@ pub mod kubeconfig;
 pub mod members;
 mod open_enum;
 pub mod path;
+pub mod problem;
 pub mod queries;
 pub mod request;
 pub mod snapshot;
 pub mod status;
 pub mod transaction;
 pub mod trial;
+pub mod version;
 
 pub use appliance_resources::command;
 pub use open_enum::OpenEnum;

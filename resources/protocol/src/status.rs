@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::flags::flags;
 use crate::open_enum::OpenEnum;
+use crate::problem::{Problem, Subject};
 
 flags! {
     /// The flags of `GET /cluster/status`.
@@ -32,7 +33,7 @@ pub struct ClusterStatus {
     pub term: Option<u64>,
     /// The revision of this member's store.
     pub revision: Option<u64>,
-    /// The last revision that has changed what hosts enforce. Older versions do not report it.
+    /// The last revision that has changed what hosts enforce.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy_revision: Option<u64>,
     /// What all members can enforce. Versions without feature levels do not report it.
@@ -48,7 +49,7 @@ pub struct ClusterStatus {
     /// What an operator should know, and may have intended.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
-    /// The size and the reach of the history. Older versions do not report it.
+    /// The size and the reach of the history.
     pub history: Option<History>,
     /// The hash over all revisions of this member's store. Members with the same revision have the same.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -65,10 +66,13 @@ pub struct ClusterStatus {
     /// A site that has so many voters that the hosts at other sites would have no quorum without it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quorum_site: Option<String>,
-    /// The texts of `alarms`, with their commands as separate parts. Older versions do not report it.
+    /// The texts of `alarms`, with their commands as separate parts.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub alarm_parts: Vec<Message>,
-    /// The same for `notes`.
+    /// The kind and the hosts of each of the `alarms`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub alarm_subjects: Vec<Subject>,
+    /// The texts of `notes`, with their commands as separate parts.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub note_parts: Vec<Message>,
     /// With the query parameter `view`: the rules that lack an address or an interface on all their hosts.
@@ -90,11 +94,20 @@ pub struct AbsentHost {
 
 impl ClusterStatus {
     /// Adds alarms for clients of all versions.
-    pub fn add_alarms(&mut self, alarms: impl IntoIterator<Item = impl Into<Message>>) {
-        for alarm in alarms.into_iter().map(Into::into) {
-            self.alarms.push(alarm.to_string());
-            self.alarm_parts.push(alarm);
+    pub fn add_alarms(&mut self, alarms: impl IntoIterator<Item = Problem>) {
+        for Problem { subject, text } in alarms {
+            self.alarms.push(text.to_string());
+            self.alarm_parts.push(text);
+            self.alarm_subjects.push(subject);
         }
+    }
+
+    /// The alarms with their subjects.
+    pub fn alarms(&self) -> Vec<Problem> {
+        let subjects = self.alarm_subjects.iter().cloned().chain(std::iter::repeat(Subject::default()));
+        let texts = Message::all_received(&self.alarm_parts, &self.alarms);
+
+        subjects.zip(texts).map(|(subject, text)| Problem { subject, text }).collect()
     }
 
     /// Finds a member by name or id.
@@ -206,7 +219,7 @@ pub struct MemberStatus {
     pub applied: Option<u64>,
     /// The index of the last log entry.
     pub last: Option<u64>,
-    /// The term of the last log entry. Older nodes do not report it.
+    /// The term of the last log entry.
     pub last_term: Option<u64>,
     /// Its term of Raft.
     pub term: Option<u64>,
@@ -218,7 +231,7 @@ pub struct MemberStatus {
     pub enforced_revision: Option<u64>,
     /// The state of the enforcement on its host.
     pub enforcement: Option<OpenEnum<EnforcementState>>,
-    /// How well its host is protected, according to its last report. Older nodes do not report it.
+    /// How well its host is protected, according to its last report.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host_state: Option<HostState>,
     /// The time since its last report about the enforcement. A node reports changes only.
@@ -227,7 +240,7 @@ pub struct MemberStatus {
     pub diverged: bool,
     /// When its certificate expires.
     pub certificate_expires: Option<String>,
-    /// The result of [`ClusterStatus::can_restart`], for scripts. Older nodes do not report it.
+    /// The result of [`ClusterStatus::can_restart`], for scripts.
     pub can_restart: Option<bool>,
     /// Whether it may only enforce policy and report about itself.
     pub restricted: bool,

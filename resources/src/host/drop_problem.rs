@@ -180,7 +180,7 @@ fn text_has_the_cause_and_no_control_characters() {
     let problem: DropProblem = serde_json::from_value(claimed).unwrap();
 
     assert_eq!(
-        problem.text().for_people(),
+        problem.text().to_string(),
         "another program (inet guard in put, handle 4) drops the incoming IPv6 connections to 443/tcp that web allows. \
          Remove the rule in that chain, or add an exception before it. To see the clients: appliance drops"
     );

@@ -212,16 +212,12 @@ impl GapKind {
 
 /// The alarm about hosts that keep their last rules and ignore the store, because the cluster has lost changes. `hosts` has their names.
 pub fn lost_changes_message(hosts: &str) -> Message {
-    let released = format!(
-        "the cluster has lost changes or has never had them, for example after a restore or a join, so no new change is enforced on \
-         {hosts}"
-    );
-    let for_people = format!(
+    let problem = format!(
         "no new change is enforced on {hosts}, because the cluster's rules would allow more than the last rules there, or close SSH. \
          That can happen after a restore or a join"
     );
 
-    with_advice_to_resume(Message::default().either(released, for_people))
+    with_advice_to_resume(problem.into())
 }
 
 /// Appends the advice to run `cluster resume`, after which a host that has kept its last rules follows the store again.

@@ -276,17 +276,13 @@ impl LostChanges {
         let effect = if self.closes_ssh {
             Message::from("close SSH for some clients. ")
         } else {
-            Message::default().either("open", "allow").then(format!(": {opens}. "))
+            Message::from("allow").then(format!(": {opens}. "))
         };
 
-        let problem = Message::default()
-            .either("this host", "the host")
+        let problem = Message::from("the host")
             .then(" keeps its last rules and ignores changes, because the rules of the cluster would ")
             .then(effect)
-            .either(
-                "The cluster has lost changes or has never had them",
-                "That can happen after a restore or a join",
-            );
+            .then("That can happen after a restore or a join");
         with_advice_to_resume(problem)
     }
 }

@@ -66,8 +66,7 @@ fn describe(node: &str, found: &Found) -> Message {
     servers.dedup();
 
     Message::from(format!("the rules of {node} were missing or changed for a time"))
-        .then(", and now connections are open that ")
-        .either("the policy denies", "the rules deny")
+        .then(", and now connections are open that the rules deny")
         .then(format!(": {} to {}; to see them: ", found.count, servers.join(", ")))
         .ctl("sever --dry-run")
         .then("; to end them: ")

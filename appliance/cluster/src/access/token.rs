@@ -112,7 +112,7 @@ impl FromStr for JoinToken {
             let pin = hex(&unhex::<PIN_BYTES>(parts.next()?)?);
             parts.next().is_none().then(|| JoinToken { id: hex(&id), secret, pin })
         };
-        read().ok_or(NotAToken("join token; create one with \"appliance ctl token create\""))
+        read().ok_or(NotAToken("join token; create one with `appliance token create`"))
     }
 }
 

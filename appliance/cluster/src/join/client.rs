@@ -57,7 +57,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 fn data_damaged() -> Message {
     Message::from("the data of this member is damaged, and it waits for a copy from the other members; policy stays in force. ")
         .then("Send requests to another member. If the others have no quorum without this member, run ")
-        .mention_in_quotes("recover")
+        .mention("recover")
         .then(" there, and let this host join again")
 }
 

@@ -42,7 +42,7 @@ pub async fn run(cluster: ClusterHandle, identity: NodeIdentity, target: JoinTar
         Message::from(format!("--join {target} has no effect on {name}, "))
             .then(format!("which belongs to cluster {}: {why}. ", identity.cluster_id))
             .then("Remove the setting, and use ")
-            .mention_in_quotes("join")
+            .mention("join")
             .then(" to change the cluster")
     };
 

@@ -114,9 +114,8 @@ impl JoinSettings {
             (None, setting) => setting.clone(),
         };
         let target = parse_member_address(address).map_err(|why| format!("the address {address:?} {why}"))?;
-        token.parse::<JoinToken>().map_err(|why| {
-            let for_people = "the token is not a join token; create one with `appliance token create`";
-            Message::default().either(format!("the token {why}"), for_people)
+        token.parse::<JoinToken>().map_err(|_| {
+            Message::from("the token is not a join token; create one with ").mention("token create")
         })?;
         let name = self.name(node_name.as_deref())?;
         // The node would refuse to start with a setting that names another cluster.

@@ -50,7 +50,7 @@ pub enum MembershipError {
 pub fn unknown_member(text: &str) -> Message {
     let problem = Message::from(format!("no member has the id or node name {text:?}; "));
 
-    problem.mention_in_quotes("member list").then(" shows them all")
+    problem.mention("member list").then(" shows them all")
 }
 
 /// A member, found by its id or node name.

@@ -248,15 +248,10 @@ pub(crate) async fn send_with_limit<T: DeserializeOwned>(
         408 | 429 | 500..=599 => Err(unavailable(reason)),
         _ => {
             let status = serde_json::from_slice::<Status>(&body).ok();
-            let for_people = status.as_ref().map(|status| shortened(&status.text().for_people()));
-            let reason = match for_people.filter(|text| !text.is_empty()) {
-                Some(for_people) => Message::default().either(reason, for_people),
-                None => reason.into(),
-            };
 
             // A member marks a refusal that an operator can lift with the reason `AlreadyExists`.
             let can_be_approved = status.is_some_and(|status| status.reason == Some(Reason::AlreadyExists));
-            Err(RequestError::Refused { target: target.to_owned(), reason, can_be_approved })
+            Err(RequestError::Refused { target: target.to_owned(), reason: reason.into(), can_be_approved })
         }
     }
 }

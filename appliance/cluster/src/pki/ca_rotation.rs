@@ -30,7 +30,7 @@ pub enum RotationError {
     #[error("{}", unfinished_message())]
     Unfinished,
     /// The names of the members that have not completed the current step.
-    #[error("{}", waiting_message(.0).for_people())]
+    #[error("{}", waiting_message(.0).to_string())]
     Waiting(Vec<String>),
     #[error("cannot store a new seal key: {0}")]
     Seal(String),
@@ -45,14 +45,14 @@ pub fn unfinished_message() -> Message {
     let problem = "the previous rotation is not finished, and the old CA is still trusted. Create new certificates and kubeconfigs for all \
                    clients, then run ";
 
-    Message::from(problem).mention_in_quotes("ca rotate --finish")
+    Message::from(problem).mention("ca rotate --finish")
 }
 
 /// The alarm and the error about the members that have not completed the current step.
 pub(crate) fn waiting_message(members: &[String]) -> Message {
     Message::from(format!("the rotation of the CA waits for {}: start these members. ", members.join(", ")))
         .then("With --force the rotation continues without them. Then remove them (")
-        .mention_in_quotes("member remove")
+        .mention("member remove")
         .then("), and join them again later with empty data directories")
 }
 

@@ -307,7 +307,7 @@ pub fn why_below(reader: &Reader, needed: u32, name: &str) -> Result<Option<Mess
         [] => Message::from("all members support it, so the level rises in a moment: try again"),
         older => Message::from(format!("these members cannot enforce it: {}. ", older.join(", ")))
             .then("Upgrade them; if they are switched off, ")
-            .mention_in_quotes("cluster raise-feature-level")
+            .mention("cluster raise-feature-level")
             .then(" goes on without them"),
     };
 

@@ -73,7 +73,7 @@ fn remedy(cluster: &ClusterHandle, voters: &[u64]) -> Message {
         2 => backup
             .then("stop its node, run ")
             .mention("recover")
-            .either(" on the other voter, ", " on the other voting host, ")
+            .then(" on the other voting host, ")
             .then(join),
         _ => backup.then(remove),
     }

@@ -29,7 +29,7 @@ pub fn removed() -> Message {
     Message::from(
         "the cluster has removed this node, so no member sends it data; to use the host again, run ",
     )
-    .mention_in_quotes("join")
+    .mention("join")
 }
 
 /// Why a member's data was not replaced.

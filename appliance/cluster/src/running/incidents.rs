@@ -51,10 +51,8 @@ pub(crate) async fn run(cluster: ClusterHandle) {
         // The other voters work, so if all their certificates seem expired, the clock of this host is wrong. An expiry before the earliest
         // possible time would instead show a wrong clock at the issuer.
         if status.has_quorum() && valid_until.is_some_and(|end| (clock::EARLIEST..now).contains(&end)) {
-            let alarm = wrong_clock()
-                .then(", when the certificates of the other ")
-                .either("voters", "voting hosts")
-                .then(" have expired; set it");
+            let alarm =
+                wrong_clock().then(", when the certificates of the other voting hosts have expired; set it");
             alarms.push(alarm);
         }
 
@@ -128,12 +126,12 @@ impl Observer<'_> {
             }
             Incident::Displaced(member) => {
                 let MemberRecord { name, peer, .. } = record_of(member)?;
-                let alarm = Message::from(format!("the real {name} receives no policy, "))
-                    .either("because the quorum depends on", "because the cluster needs the vote of")
-                    .then(format!(" a copy of it at {}: start the ", peer.join(", ")))
-                    .either("voters", "voting hosts")
-                    .then(" that are off, or remove them with ")
-                    .mention_in_quotes("member remove");
+                let alarm = Message::from(format!(
+                    "the real {name} receives no policy, because the cluster needs the vote of"
+                ))
+                .then(format!(" a copy of it at {}: start the ", peer.join(", ")))
+                .then("voting hosts that are off, or remove them with ")
+                .mention("member remove");
                 Some(alarm.then(format!("; {name} then replaces the copy")))
             }
             Incident::Replaced { member, address } => {

@@ -231,11 +231,11 @@ fn check_authority(cluster: &ClusterHandle, record: &CaRecord, now: OffsetDateTi
             ALARM_AUTHORITY,
             Message::from(format!("the CA of the cluster expires on {}: ", expires.date()))
                 .then("replace it with ")
-                .mention_in_quotes("ca rotate"),
+                .mention("ca rotate"),
         ),
         _ if is_stolen_trusted(record) && cluster.records.raft().status().is_leader() => {
             let text = Message::from("a stolen host may have the key of a CA that is still trusted: follow ")
-                .mention_in_quotes("ca status")
+                .mention("ca status")
                 .then(" until the rotation is finished");
             cluster.alarms.raise(ALARM_AUTHORITY, text);
         }

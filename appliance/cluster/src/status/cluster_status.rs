@@ -9,6 +9,7 @@ use std::time::Duration;
 use appliance_consensus::transport::{OutboundState, PeerConnections};
 use appliance_consensus::{Status, StatusReport};
 use appliance_protocol::OpenEnum::Known;
+use appliance_protocol::problem::{Problem, ProblemKind};
 use appliance_protocol::status::{AbsentHost, Autopilot, ClusterStatus, MemberRole, MemberStatus};
 use appliance_resources::compact::{CollectMap, CompactSort};
 use appliance_resources::{EnforcementState, Message};
@@ -133,7 +134,9 @@ impl StatusInputs<'_> {
             ..ClusterStatus::default()
         };
 
-        status.add_alarms(&self.alarms);
+        let own_name = status.answering_name();
+        status
+            .add_alarms(self.alarms.iter().map(|alarm| Problem::new(ProblemKind::Alarm, [&own_name], alarm)));
         status.add_alarms(lost_changes::alarms(self.records, self.hosts));
         status.add_alarms(self.alarms_of_others());
         status.add_alarms(alarms_of_members);
@@ -155,7 +158,7 @@ impl StatusInputs<'_> {
     }
 
     /// The alarms in the reports of other nodes, each with the first node that has it.
-    fn alarms_of_others(&self) -> Vec<Message> {
+    fn alarms_of_others(&self) -> Vec<Problem> {
         let own = Vec::from_iter(self.alarms.iter().map(Message::to_string));
         let mut by_text = BTreeMap::new();
         for record in self.records.iter().filter(|record| record.id != self.own) {
@@ -168,25 +171,30 @@ impl StatusInputs<'_> {
 
         let more = by_text.len().saturating_sub(ALARMS_MAX);
         let listed = by_text.into_values().take(ALARMS_MAX);
-        let listed = listed.map(|(node, alarm)| Message::from(format!("{node} reports: ")).then(alarm));
-        let more = (more > 0)
-            .then(|| Message::from(format!("{more} more; to see them all: ")).ctl("get nodereport -o yaml"));
-        listed.chain(more).collect()
+        let listed = listed.map(|(node, alarm)| {
+            Problem::new(ProblemKind::Alarm, [node], Message::from(format!("{node} reports: ")).then(alarm))
+        });
+        let rest = Message::from(format!("{more} more; to see them all: ")).ctl("get nodereport -o yaml");
+        listed.chain((more > 0).then(|| Problem::of_cluster(ProblemKind::Alarm, rest))).collect()
     }
 
     /// The problems that this member sees in the state and the records of the members.
-    fn alarms_of_members(&self, members: &[MemberStatus], quorum: bool) -> Vec<Message> {
-        let mut alarms = Vec::from_iter(members.iter().filter(|member| member.diverged).map(|member| {
-            format!("the data of member {} ({}) differs from that of the others", member.id, member.name)
-                .into()
-        }));
-        alarms.extend(members.iter().filter_map(|member| self.connection_problem(member)).map(Message::from));
+    fn alarms_of_members(&self, members: &[MemberStatus], quorum: bool) -> Vec<Problem> {
+        let mut alarms = Vec::new();
+        for MemberStatus { id, name, .. } in members.iter().filter(|member| member.diverged) {
+            let text = format!("the data of member {id} ({name}) differs from that of the others");
+            alarms.push(Problem::new(ProblemKind::Diverged, [name], text));
+        }
+        for member in members {
+            let text = self.connection_problem(member);
+            alarms.extend(text.map(|text| Problem::new(ProblemKind::Connection, [&member.name], text)));
+        }
         if quorum {
             alarms.extend(self.behind(members));
         }
         alarms.extend(self.outdated_members());
         alarms.extend(self.records.iter().filter(|record| record.disk_low).map(|record| {
-            Message::from(format!(
+            Problem::new(ProblemKind::DiskFull, [&record.name], format!(
                 "the disk of {} is nearly full, and a full disk stops its node: free some space (for example with `journalctl \
                  --vacuum-size=50M`), or lower historyLimitMiB in the SafetySettings",
                 record.name
@@ -200,11 +208,9 @@ impl StatusInputs<'_> {
         let is_outside = |record: &&MemberRecord| record.may_vote() && !self.raft.is_in_group(record.id.0);
         let MemberRecord { name, peer, .. } = self.records.iter().find(is_outside)?;
         (self.raft.group().count() < 3 && !self.removed).then(|| {
-            Message::from(format!("{name} "))
-                .either("stays a replica until the leader", "does not vote until the voting hosts")
+            Message::from(format!("{name} does not vote until the voting hosts"))
                 .then(format!(" can connect to {}. ", peer.join(", ")))
-                .then("That is normal behind NAT, and ")
-                .either("for 15 s after a join. ", "in the first minute after a join. ")
+                .then("That is normal behind NAT, and in the first minute after a join. ")
                 .then("Otherwise open this port, or correct the address with --advertise-address")
         })
     }
@@ -250,35 +256,27 @@ impl StatusInputs<'_> {
     }
 
     /// An alarm about the members that answer, but do not report the current policy. Other states have their own advice.
-    fn behind(&self, members: &[MemberStatus]) -> Option<Message> {
+    fn behind(&self, members: &[MemberStatus]) -> Option<Problem> {
         let behind = members.iter().filter(|member| {
             let enforces =
                 member.enforcement.as_ref().is_none_or(|state| *state == EnforcementState::Enforcing);
             member.reachable && enforces && member.enforced_revision.unwrap_or(0) < self.policy_revision
         });
         let names: Vec<&str> = behind.map(|member| member.name.as_str()).take(ALARMS_MAX).collect();
-        (!names.is_empty()).then(|| {
-            let names = names.join(", ");
-            let released =
-                format!("the policy of revision {} is not reported by {names}", self.policy_revision);
+        let text = format!(
+            "the current rules may not be in force on {}: if this stays, see the log there",
+            names.join(", ")
+        );
 
-            Message::default()
-                .either(released, format!("the current rules may not be in force on {names}"))
-                .then(": if this stays, see the log there")
-        })
+        (!names.is_empty()).then(|| Problem::new(ProblemKind::NotEnforced, names, text))
     }
 
     /// Alarms about members that are too old for the feature level of the cluster.
-    fn outdated_members(&self) -> impl Iterator<Item = Message> {
+    fn outdated_members(&self) -> impl Iterator<Item = Problem> {
         let outdated = self.records.iter().filter(|record| record.supported_level() < self.feature_level);
-        outdated.map(|record| {
-            let supported = record.supported_level();
-            let levels =
-                format!("supports feature level {supported}, the cluster has {}", self.feature_level);
-
-            Message::from(format!("{} needs an upgrade: its version {} ", record.name, record.version))
-                .either(levels, "is too old for the cluster")
-                .then("; it keeps its last ruleset")
+        outdated.map(|MemberRecord { name, version, .. }| {
+            let text = format!("{name} needs an upgrade: its version {version} is too old for the cluster; it keeps its last ruleset");
+            Problem::new(ProblemKind::OldVersion, [name], text)
         })
     }
 
@@ -532,7 +530,7 @@ mod tests {
 
         for term in ["replica", "leader", "revision", "feature level"] {
             assert!(texts.to_string().contains(term), "{term}: {texts}");
-            assert!(!texts.for_people().contains(term), "{term}: {}", texts.for_people());
+            assert!(!texts.to_string().contains(term), "{term}: {}", texts.to_string());
         }
     }
 

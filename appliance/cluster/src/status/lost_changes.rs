@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use appliance_protocol::problem::{Problem, ProblemKind};
 use appliance_resources::host::state::lost_changes_message;
 use appliance_resources::name_list::first_names;
 use appliance_resources::{LostRules, Message};
@@ -20,7 +21,7 @@ const NAMED_HOSTS_MAX: usize = 10;
 const LOSSES_MAX: usize = 10;
 
 /// Both kinds of alarms, for these members.
-pub fn alarms(members: &[MemberRecord], hosts: &BTreeMap<MemberId, HostStatus>) -> Vec<Message> {
+pub fn alarms(members: &[MemberRecord], hosts: &BTreeMap<MemberId, HostStatus>) -> Vec<Problem> {
     let mut held = Vec::new();
     let mut by_loss: BTreeMap<(&str, &str), Vec<&str>> = BTreeMap::new();
 
@@ -33,9 +34,11 @@ pub fn alarms(members: &[MemberRecord], hosts: &BTreeMap<MemberId, HostStatus>) 
         }
     }
 
-    let of_held = (!held.is_empty()).then(|| lost_changes_message(&names(held)));
-    let of_losses =
-        by_loss.into_iter().map(|((allowed, rules), hosts)| describe_loss(&names(hosts), allowed, rules));
+    let problem = |hosts: &[&str], text| Problem::new(ProblemKind::LostChanges, hosts, text);
+    let of_held = (!held.is_empty()).then(|| problem(&held, lost_changes_message(&names(held.clone()))));
+    let of_losses = by_loss.into_iter().map(|((allowed, rules), hosts)| {
+        problem(&hosts, describe_loss(&names(hosts.clone()), allowed, rules))
+    });
     of_held.into_iter().chain(of_losses.take(LOSSES_MAX)).collect()
 }
 

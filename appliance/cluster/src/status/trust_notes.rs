@@ -15,45 +15,28 @@ pub(crate) fn all(
     let trusted = || members.iter().filter(|member| !member.restricted);
     let mut notes = Vec::new();
 
-    if members.len() > 1
-        && let Some(names) = names(trusted().map(|member| &member.name))
-    {
-        let risk = "Root on an unrestricted host, or a thief of its disk, can administer the whole cluster";
-        let note = Message::from(format!("{risk}: {names}. For a host that is not physically safe: "));
-
-        // This is true of every healthy cluster, so people read it only once, from `token create`.
-        notes.push(Message::default().either(note.ctl("member restrict NAME").to_string(), ""));
-    }
-
     if let Some(names) = names(absent.iter().map(|host| &host.name)) {
         notes.push(
-            Message::from("Not returned since the ")
-                .either("recovery", "restore or recovery")
+            Message::from("Not returned since the restore or recovery")
                 .then(format!(": {names}. If a host is lost: "))
                 .ctl("member remove NAME [--stolen]")
-                .either(
-                    "",
+                .then(
                     ". With --purge in place of --stolen, that also deletes its labels and its protection.",
                 ),
         );
     }
 
     if has_cluster_access && (is_member_missing || !absent.is_empty()) {
-        let note = "A missing member may have a new address, so the kernel lets every address connect to the cluster's ports on some \
-                    hosts. The API still applies the ClusterAccess.";
-        let for_people = "Until the missing hosts return or are removed, some hosts let anyone connect to the cluster's ports, in case a \
+        let note = "Until the missing hosts return or are removed, some hosts let anyone connect to the cluster's ports, in case a \
                           missing host has a new address. The API still accepts only members and the networks of `cluster-access`.";
-        notes.push(Message::default().either(note, for_people));
+        notes.push(note.into());
     }
 
     let public = trusted().filter(|member| member.public && !has_cluster_access);
     if let Some(names) = names(public.map(|member| &member.name)) {
         let risk = "The whole internet can connect to the cluster's ports on hosts with a public address";
         let note = format!("{risk}: {names}. To limit that");
-        notes.push(Message::from(note).either(
-            ", create a ClusterAccess: appliance ctl explain clusteraccess",
-            ": appliance cluster-access --from NETWORK",
-        ));
+        notes.push(Message::from(note).then(": ").ctl("cluster-access --from NETWORK"));
     }
     notes
 }

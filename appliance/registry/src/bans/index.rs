@@ -184,8 +184,7 @@ impl Bans {
         }
 
         let message = Message::from(format!("the cluster would have more than {limit} "))
-            .either("bans", "blocks by programs")
-            .then("; shorten their time, or put the addresses into a list");
+            .then("blocks by programs; shorten their time, or put the addresses into a list");
         Err(Status::bad_request(message).into())
     }
 

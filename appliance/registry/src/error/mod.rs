@@ -113,9 +113,7 @@ pub fn unavailable(why: impl std::fmt::Display) -> Status {
 
 /// The requested revision is older than the stored history, which begins at `oldest`.
 pub fn expired(asked: u64, oldest: u64) -> Status {
-    let explanation = Message::default().either("", "the history no longer has that change: ");
-
-    Status::expired(explanation.then(format!("too old resource version: {asked} ({oldest})")))
+    Status::expired(format!("too old resource version: {asked} ({oldest})"))
 }
 
 /// A watch has waited too long for the revision after which it starts.

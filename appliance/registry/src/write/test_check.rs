@@ -57,7 +57,6 @@ pub(crate) fn refusal(object: &ResourceKey, broken: &[CaseReport]) -> Option<Api
         "the change breaks {count}:\n{}Correct the change or the test, or add --skip-tests REASON to the command",
         lines.concat()
     );
-    let message = Message::from(message).either(" of \"appliance ctl\"", "");
 
     let (kind, name) = (object.kind.name().to_owned(), object.name.clone());
     let details = Some(StatusDetails { kind, name, causes, ..StatusDetails::default() });

@@ -133,7 +133,7 @@ fn message(record: &CaRecord) -> Message {
             "all members use the new CA, and still accept certificates of the old CA. Create new kubeconfigs and \
              certificates for all clients. Then run ",
         )
-        .mention_in_quotes("ca rotate --finish")
+        .mention("ca rotate --finish")
         .then(
             ", which makes the old ones and unused join tokens invalid. Bearer tokens stay valid, but need a new kubeconfig. \
              Then make a new backup with pki/seal.key, because the hosts would not return to an older one",

@@ -230,7 +230,7 @@ async fn store(api: &Api, call: &Call<'_>, record: &CredentialRecord, kind: &str
     if existing.len() - deletions.len() >= CREDENTIALS_MAX {
         let message =
             Message::from(format!("there are {CREDENTIALS_MAX} credentials already; revoke some with "))
-                .mention_in_quotes("credential revoke");
+                .mention("credential revoke");
         return Err(conflict(message));
     }
     let CredentialRecord { id, user, role, .. } = record;

@@ -19,8 +19,7 @@ pub(crate) fn post(api: &Api, call: &Call<'_>) -> Answer {
     }
     let cluster = api.cluster();
     if !cluster.removed {
-        let message =
-            Message::from("this host is a member of its cluster; run ").mention_in_quotes("leave --open");
+        let message = Message::from("this host is a member of its cluster; run ").mention("leave --open");
         return Err(conflict(message));
     }
 

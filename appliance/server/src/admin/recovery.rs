@@ -40,7 +40,7 @@ pub(crate) async fn recover(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer 
         let message = Message::from(format!("{member} reports that the cluster has a quorum, "))
             .then("so a recovery would make a second cluster. Nothing was changed. ")
             .then("Repair the connection to the other members; ")
-            .mention_in_quotes("cluster status")
+            .mention("cluster status")
             .then(" shows the cause");
         return Err(conflict(message));
     }
@@ -70,8 +70,7 @@ pub(crate) fn reseed(api: &Api, call: &Call<'_>) -> Answer {
     cluster.restart.request(format!("replacing the data of this member, {reason}"));
     accepted(
         Message::from("this member restarts and copies the data from the other members; ")
-            .then("the host keeps enforcing its last ")
-            .either("policy", "rules"),
+            .then("the host keeps enforcing its last rules"),
     )
 }
 
@@ -83,8 +82,9 @@ fn requested_by(call: &Call<'_>) -> String {
 /// recovery would split a healthy cluster.
 fn check_quorum_lost(status: &RaftStatus, tick: Duration, own: u64, force: bool) -> Result<(), Message> {
     if status.has_quorum() {
-        return Err(Message::from("the cluster has a quorum; to remove lost members, use ")
-            .mention_in_quotes("member remove"));
+        return Err(
+            Message::from("the cluster has a quorum; to remove lost members, use ").mention("member remove")
+        );
     }
 
     let answering = |voters: &[u64]| {
@@ -121,8 +121,9 @@ fn check_others_have_majority(
 ) -> Result<(), Message> {
     let others: Vec<u64> = status.voters.iter().copied().filter(|voter| *voter != own).collect();
     if others.is_empty() {
-        return Err(Message::from("this member has the only copy of the data; use ")
-            .mention_in_quotes("snapshot restore"));
+        return Err(
+            Message::from("this member has the only copy of the data; use ").mention("snapshot restore")
+        );
     }
 
     let reachable = others.iter().filter(|voter| is_alive(status, tick, **voter)).count();

@@ -17,6 +17,7 @@ use appliance_cluster::status::cluster_status::{QuorumStatus, StatusInputs};
 use appliance_cluster::status::node_reports::HostStatus;
 use appliance_cluster::status::trust_notes;
 use appliance_consensus::transport::{OutboundState, member_cluster};
+use appliance_protocol::problem::{Problem, ProblemKind};
 use appliance_protocol::status::StatusFlags;
 use appliance_protocol::status::{ClusterStatus, History};
 use appliance_registry::error::{ApiError, unavailable};
@@ -127,7 +128,8 @@ fn add_awaited_hosts(cluster: &ClusterHandle, status: &mut ClusterStatus) -> Res
             .ctl("token create --node-name NAME --restricted")
             .then(". Only if a host will never return: ")
             .ctl("member remove NAME --purge");
-        status.add_alarms([alarm]);
+        let hosts = status.not_returned.iter().map(|host| &host.name);
+        status.add_alarms([Problem::new(ProblemKind::NotReturned, hosts, alarm)]);
     }
     Ok(())
 }
@@ -171,12 +173,18 @@ fn add_titles_of_rules(api: &Api, status: &mut ClusterStatus) {
 /// Adds an alarm for each host whose last `protect` was not confirmed.
 fn add_expired_protections(api: &Api, status: &mut ClusterStatus) -> Result<(), ApiError> {
     let expired = expired_protection::by_host(&api.registry)?;
-    status
-        .add_alarms(expired.iter().take(EXPIRED_MAX).map(|(host, trial)| expired_trial_message(host, trial)));
+    status.add_alarms(expired.iter().take(EXPIRED_MAX).map(|(host, trial)| {
+        Problem::new(ProblemKind::Unprotected, [host], expired_trial_message(host, trial))
+    }));
     if expired.len() > EXPIRED_MAX {
         let count = expired.len();
         let alarm = format!("the trial of protect has expired for {count} hosts; to see them all: ");
-        status.add_alarms([Message::from(alarm).ctl("status --all")]);
+        let hosts = expired.keys().skip(EXPIRED_MAX);
+        status.add_alarms([Problem::new(
+            ProblemKind::Unprotected,
+            hosts,
+            Message::from(alarm).ctl("status --all"),
+        )]);
     }
     Ok(())
 }

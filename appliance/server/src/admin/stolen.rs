@@ -99,9 +99,9 @@ async fn rotation(api: &Api, theft: &Theft) -> Result<Message, ApiError> {
         "\nIt may have had the key of the CA, with which a thief can act as any administrator. ",
     )
     .then(format!("The leader begins a rotation{when}; follow it with "))
-    .mention_in_quotes("ca status")
+    .mention("ca status")
     .then(", and finish it soon with ")
-    .mention_in_quotes("ca rotate --finish")
+    .mention("ca rotate --finish")
     .then(".")
     .then(section("That cuts off the following, so create new kubeconfigs first", cut_off)))
 }

@@ -66,7 +66,7 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         Err(refusal) => {
             switch::cancel(&cluster.data_dir).map_err(Status::internal)?;
             let advice = Message::from(format!("At {address}, run "))
-                .mention_in_quotes(format!("member remove {id}"))
+                .mention(format!("member remove {id}"))
                 .then("; ");
             let start = Message::from("this node changed during the join. ").then(advice);
             return Err(conflict(start.then(refusal.into_status().text())));
@@ -192,7 +192,7 @@ fn check_is_alone(cluster: &ClusterHandle) -> Result<(), ApiError> {
             "{} is a member of cluster {}, which has other members; run ",
             cluster.node_name, cluster.cluster_id
         ))
-        .mention_in_quotes("leave")
+        .mention("leave")
         .then(" first, or \"appliance reset\" if that cluster is lost");
         return Err(conflict(message));
     }

@@ -111,7 +111,7 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let existing = cluster.records.list::<TokenRecord>(records::TOKENS).await?;
     if existing.len() >= TOKENS_MAX {
         let message = Message::from(format!("there are {TOKENS_MAX} tokens already; revoke some with "))
-            .mention_in_quotes("token revoke");
+            .mention("token revoke");
         return Err(ApiError::new(409, Some(Reason::Conflict), message));
     }
 
@@ -156,7 +156,7 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let name = record.node_name.iter().map(|name| format!(" --node-name {name}")).collect::<String>();
     let join = format!("appliance run --join {address}{name} --token {token}");
     let response =
-        IssuedToken { info: info(record), token: token.to_string(), join, address: Some(address.clone()) };
+        IssuedToken { info: info(record), token: token.to_string(), join, address: address.clone() };
 
     // Warn of everything that would keep a new host from connecting.
     let unreachable = reachable_host(&address).is_none().then(|| {

@@ -111,7 +111,7 @@ pub(super) async fn of_address(
         let mut note_parts = Vec::new();
         if is_exempt {
             let note = Message::from("It is in a network of never-block, so no ");
-            note_parts.push(note.either("ban", "program").then(" and no list blocks it."));
+            note_parts.push(note.then("program and no list blocks it."));
         }
         if !is_current {
             note_parts.push("This node cannot reach a leader, so its blocks may be old.".into());

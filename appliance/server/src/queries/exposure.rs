@@ -41,7 +41,7 @@ use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::enforcement::silent_hosts;
 use crate::host_services::ask;
-use crate::queries::{self, audit, blocks, released, trace};
+use crate::queries::{self, audit, blocks, trace};
 use crate::request::{Scope, Verb};
 
 /// Time limit for the access tables (who can reach what) of all hosts together. Tables after the limit are marked as unknown, and the
@@ -192,7 +192,6 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
     if spec.flags.blocks {
         off_runtime(|| blocks::add_origins(api, &mut status.blocks))?;
     }
-    let status = if spec.flags.view { status } else { released::exposure(status) };
     queries::created(ExposureRequest::KIND, &status)
 }
 
@@ -244,7 +243,7 @@ fn others_with_lost_changes(api: &Api) -> Result<Vec<Message>, ApiError> {
 
     let mut others = cluster.records.members_local()?;
     others.retain(|member| member.id != cluster.member);
-    Ok(lost_changes::alarms(&others, &cluster.reports.hosts()))
+    Ok(lost_changes::alarms(&others, &cluster.reports.hosts()).into_iter().map(|alarm| alarm.text).collect())
 }
 
 /// The members named in `hosts`, or all members if `all` is set. With neither, only this member.

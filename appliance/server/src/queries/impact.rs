@@ -1,7 +1,7 @@
 //! `POST /apis/appliance/v1/impacts`: what a change would do. `POST /apis/appliance/v1/severs`: ends denied connections.
 //!
 //! An impact has four sources, because none is complete alone: the rules, the open connections and the recent flows of all nodes, and
-//! the tests. All of them judge one [`ExpandedChange`]. On request, [`plan`] joins the first three into one table.
+//! the tests. All of them judge one [`ExpandedChange`], and [`plan`] joins the first three into one table.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,6 @@ use appliance_agent::traffic::PendingChange;
 use appliance_analysis::access::AccessChange;
 use appliance_analysis::evaluator::Changes;
 use appliance_analysis::policy_tests::{CaseReport, Check};
-use appliance_analysis::released::impact::RuleImpact;
 use appliance_protocol::queries::QueryKind;
 use appliance_protocol::queries::impact::{
     ImpactFlags, ImpactRequest, ImpactStatus, JoinImpact, SeverRequest, SeverStatus, TrialImpact, WantedPlan,
@@ -28,20 +27,22 @@ use crate::call::Call;
 use crate::queries::plan::answers::AskedHosts;
 use crate::queries::{self, connections, effects, login_check, plan, ssh_access, stopped_working, traffic};
 
+/// This `ctl` cannot read a response without lists of verdicts, and empty lists would tell it that nothing changes.
+const CTL_WITH_VERDICT_LISTS: &str = "0.7.0";
+
 /// A change with the states that all parts of the response compare.
 struct PreparedChange {
     change: ExpandedChange,
     /// The policies before and after the change. They lack the local rules, which each host adds for itself.
     states: States,
     revision: u64,
-    /// The members at which a row can differ. `None` if the response has no plan.
-    concerned: Option<BTreeSet<String>>,
+    /// The members at which a row can differ.
+    concerned: BTreeSet<String>,
 }
 
 pub(crate) async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let ImpactRequest { objects, delete, ssh_only, trial, joined, flags } =
         queries::read_request(call, body)?;
-    let wants_only_plan = flags.plan == WantedPlan::Only;
 
     // A request is about a trial, about a host that has joined, or else about the objects that it contains.
     if let Some(name) = trial {
@@ -51,9 +52,6 @@ pub(crate) async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         return Box::pin(of_trial(api, call, name)).await;
     }
     if let Some(host) = joined {
-        if wants_only_plan && let Some(join) = api.registry.expand_join(&host)? {
-            return Box::pin(only_plan(api, call, join, flags)).await;
-        }
         let warnings = Box::pin(effects::of_join(&api.registry, &host)).await?;
         return queries::created(ImpactRequest::KIND, &JoinImpact { warnings });
     }
@@ -66,8 +64,13 @@ pub(crate) async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     api.registry.wait_until_fresh(Freshness::Latest).await?;
     let change = api.registry.expand(changes)?;
     api.registry.check_preview(&change.changes).await?;
-    if wants_only_plan {
+    if flags.plan == WantedPlan::Only {
         Box::pin(only_plan(api, call, change, flags)).await
+    } else if call.ctl_version() == Some(CTL_WITH_VERDICT_LISTS) {
+        Err(Status::bad_request(
+            "this form of --impact needs a newer `appliance` command; upgrade it, or add -o pretty",
+        )
+        .into())
     } else {
         Box::pin(all_parts(api, call, change, flags)).await
     }
@@ -91,10 +94,9 @@ async fn of_trial(api: &Api, call: &Call<'_>, name: String) -> Answer {
 
 /// Responds with only the plan and the broken tests. It asks only the hosts that the change concerns.
 async fn only_plan(api: &Api, call: &Call<'_>, change: ExpandedChange, flags: ImpactFlags) -> Answer {
-    let PreparedChange { change, states, revision, concerned } =
-        PreparedChange::new(api, change, flags.plan).await?;
+    let PreparedChange { change, states, revision, concerned } = PreparedChange::new(api, change).await?;
 
-    let asked = AskedHosts { for_traffic: concerned.clone().unwrap_or_default(), for_plan: concerned };
+    let asked = AskedHosts { for_traffic: concerned.clone(), for_plan: concerned };
     let (answers, tests) =
         tokio::try_join!(asked.ask(api, call, &change, revision), broken_tests(states.clone()))?;
 
@@ -105,21 +107,17 @@ async fn only_plan(api: &Api, call: &Call<'_>, change: ExpandedChange, flags: Im
 /// Responds with all parts of an impact. It asks all hosts, because the response also lists the connections that are denied without the
 /// change.
 async fn all_parts(api: &Api, call: &Call<'_>, change: ExpandedChange, flags: ImpactFlags) -> Answer {
-    let PreparedChange { change, states, revision, concerned } =
-        PreparedChange::new(api, change, flags.plan).await?;
-    let wants_plan = concerned.is_some();
+    let PreparedChange { change, states, revision, concerned } = PreparedChange::new(api, change).await?;
 
     let States { before, after } = states.clone();
     let calculation = async {
         let tests = broken_tests(states.clone()).await?;
-        let verdicts = queries::calculate(move |may_continue| {
-            (RuleImpact::new(&before, &after, may_continue), ssh_access::risks(&before, &after, may_continue))
-        });
-        let (rules, ssh_risks) = verdicts.await?;
-        Ok((tests, rules, ssh_risks))
+        let ssh_risks =
+            queries::calculate(move |may_continue| ssh_access::risks(&before, &after, may_continue));
+        Ok((tests, ssh_risks.await?))
     };
     let asked = AskedHosts { for_traffic: traffic::members(api)?, for_plan: concerned };
-    let (answers, (tests, rules, mut needs_trial)) =
+    let (answers, (tests, mut needs_trial)) =
         tokio::try_join!(asked.ask(api, call, &change, revision), calculation)?;
 
     needs_trial.extend(ssh_access::required_trial(api, call, &change.changes)?);
@@ -130,22 +128,17 @@ async fn all_parts(api: &Api, call: &Call<'_>, change: ExpandedChange, flags: Im
 
     let status = ImpactStatus {
         revision,
-        rules: rules.ok_or_else(cancelled)?,
         connections,
-        flows: Some(traffic::for_response(api, call, answers.flows.clone(), states.after.clone()).await?),
+        flows: traffic::for_response(api, call, answers.flows.clone(), states.after.clone()).await?,
         tests,
-        needs_trial: Some(needs_trial),
-        plan: if wants_plan {
-            Some(plan::make(api, call, &change, states, answers, flags).await?)
-        } else {
-            None
-        },
+        needs_trial,
+        plan: plan::make(api, call, &change, states, answers, flags).await?,
     };
     queries::created(ImpactRequest::KIND, &status)
 }
 
 impl PreparedChange {
-    async fn new(api: &Api, change: ExpandedChange, plan: WantedPlan) -> Result<PreparedChange, ApiError> {
+    async fn new(api: &Api, change: ExpandedChange) -> Result<PreparedChange, ApiError> {
         let stored = api.registry.policy().await?;
 
         // Refuse the deletion of an object that does not exist.
@@ -158,14 +151,11 @@ impl PreparedChange {
             }
         }
 
-        let wants_plan = plan != WantedPlan::None;
         let members = traffic::members(api)?;
         let calculation = queries::calculate(move |may_continue| {
             let states = change.states_with(&stored.policy, Changes::new());
-            let concerned = wants_plan.then(|| {
-                let hosts = AccessChange::concerned_hosts(&states.before, &states.after, may_continue);
-                hosts.intersection(&members).cloned().collect()
-            });
+            let hosts = AccessChange::concerned_hosts(&states.before, &states.after, may_continue);
+            let concerned = hosts.intersection(&members).cloned().collect();
             PreparedChange { change, states, revision: stored.revision.0, concerned }
         });
         calculation.await

@@ -13,7 +13,6 @@ mod flow_views;
 pub(crate) mod impact;
 pub(crate) mod login_check;
 pub(crate) mod plan;
-mod released;
 pub(crate) mod rule_usage;
 pub(crate) mod ssh_access;
 mod stopped_working;

@@ -28,7 +28,7 @@ use time::OffsetDateTime;
 
 use crate::api::{Answer, Api};
 use crate::call::Call;
-use crate::queries::{self, flow_views, released};
+use crate::queries::{self, flow_views};
 use crate::{host_facts, host_services};
 
 /// Upper limit for the flows in a response.
@@ -77,7 +77,7 @@ pub(crate) async fn flows(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let mut status = if flags.advice {
         Box::pin(with_obstacles(api, status, port.unwrap_or_default())).await?
     } else {
-        released::traffic(status)
+        status
     };
     if flags.view {
         status.traffic.flows = Box::pin(flow_views::add(api, call, status.traffic.flows)).await?;
@@ -143,7 +143,7 @@ pub(super) async fn for_response(
     let advised = queries::calculate(move |may_continue| {
         let adviser = Adviser::new(&after, may_continue);
         status.traffic.flows.iter_mut().for_each(|flow| adviser.add_to(flow));
-        released::traffic(status)
+        status
     });
     advised.await
 }

@@ -9,11 +9,9 @@ use serde_json::Value;
 
 use super::args::{Ca, CaRotate};
 use super::{administer, confirm, get};
-use crate::console::printout::{OutputFormat, Printout};
+use crate::console::printout::OutputFormat;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-use crate::facts::ca;
-use crate::output::table::Table;
 use crate::response::decode;
 use crate::views::cluster::access;
 
@@ -67,21 +65,6 @@ fn question(args: &CaRotate, waiting: &str) -> Result<String, Message> {
 fn print(env: &mut Environment, response: &Value, format: OutputFormat) -> Result<ExitStatus, CommandError> {
     let status = decode(response)?;
 
-    let printout = Printout::in_format(format)
-        .data(|| response.clone())
-        .for_pipe(|| describe(&status))
-        .for_terminal(|screen| access::authority(screen, &status))
-        .without_view_if(format.is_wide());
-    env.console.print(printout);
+    env.console.print(format, || response.clone(), |screen| access::authority(screen, &status));
     Ok(ExitStatus::Success)
-}
-
-/// The certificates, the progress of a rotation, and the next step.
-fn describe(status: &CaStatus) -> String {
-    let rows = status.certificates.iter().map(|certificate| ca::row(certificate).into());
-    let table = Table::new(&["SHA256", "STATE", "EXPIRES"], rows.collect());
-
-    let waits = status.phase == "stable" && ca::is_unfinished(status);
-    let phase = if waits { "waiting for --finish" } else { &status.phase };
-    format!("{}Generation {}, {phase}. {}\n", table.render(), status.generation, ca::next_step(status))
 }

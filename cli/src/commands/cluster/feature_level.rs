@@ -13,9 +13,7 @@ use crate::exit::{CommandError, ExitStatus};
 pub(crate) async fn run(args: &RaiseFeatureLevel, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
     let status = cluster_status(&client).await?;
-    let Some(level) = status.feature_level else {
-        return Err("this node runs a version without feature levels: use another node with --server".into());
-    };
+    let level = status.feature_level.unwrap_or_default();
     let older = members_below_highest_level(&status).join(", ");
     if older.is_empty() {
         env.console.say(format!(

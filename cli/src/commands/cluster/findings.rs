@@ -1,12 +1,12 @@
-//! Finds problems in the reports of the hosts, such as an unprotected host, for `cluster check` and for `cluster status` on a terminal. The
+//! Finds problems in the reports of the hosts, such as an unprotected host, for `cluster check` and `cluster status`. The
 //! thresholds are those of `images/monitoring/alerts.yml`.
 
+use appliance_protocol::problem::{Problem, ProblemKind};
 use appliance_protocol::status::ClusterStatus;
 use appliance_resources::Message;
+use appliance_resources::expiry::Time;
 use appliance_resources::host::drop_problem::DROP_PROBLEMS_MAX;
 use appliance_resources::host::state::{GapKind, HostState, Protection};
-use time::format_description::well_known::Rfc3339;
-use time::{Duration, OffsetDateTime};
 
 use crate::enforcement::node_reports::NodeReport;
 
@@ -15,18 +15,15 @@ use crate::enforcement::node_reports::NodeReport;
 const REPAIRS_MIN: u64 = 3;
 
 /// Repairs are reported only if the last one is this recent. A report has no times for the earlier ones.
-const REPAIRS_RECENT: Duration = Duration::HOUR;
+const REPAIRS_RECENT_SECONDS: u64 = 3_600;
 
-/// One line for each member whose protection needs an operator, and for each whose rules another program overrules or keeps changing.
-pub(crate) fn of_reports(
-    status: &ClusterStatus,
-    reports: &[NodeReport],
-    now: OffsetDateTime,
-) -> Vec<Message> {
+/// One problem for each member whose protection needs an operator, and for each whose rules another program overrules or keeps changing.
+pub(crate) fn of_reports(status: &ClusterStatus, reports: &[NodeReport], now: Time) -> Vec<Problem> {
     let mut findings = Vec::new();
     for member in &status.members {
         let Some(state) = &member.host_state else { continue };
-        findings.extend(protection(&member.name, state));
+        let mut add = |kind, text| findings.push(Problem::new(kind, [&member.name], text));
+        protection(&member.name, state).into_iter().for_each(|(kind, text)| add(kind, text));
         // A gap is a reason why a host is not fully protected. These kinds are listed because their messages include a remedy.
         for gap in state.gaps.iter().filter(|gap| {
             matches!(
@@ -39,19 +36,29 @@ pub(crate) fn of_reports(
                     | GapKind::DnsName
             )
         }) {
-            findings
-                .push(Message::from(format!("{} is only partly protected: ", member.name)).then(gap.text()));
+            add(
+                ProblemKind::PartlyProtected,
+                Message::from(format!("{} is only partly protected: ", member.name)).then(gap.text()),
+            );
         }
         for gap in state.gaps.iter().filter(|gap| matches!(gap.kind, GapKind::PastDocker | GapKind::Unsaved))
         {
-            findings.push(Message::from(format!("{}: ", member.name)).then(gap.text()));
+            let kind =
+                if gap.kind == GapKind::Unsaved { ProblemKind::Unsaved } else { ProblemKind::OtherFirewall };
+            add(kind, Message::from(format!("{}: ", member.name)).then(gap.text()));
         }
         for problem in state.drop_problems.iter().take(DROP_PROBLEMS_MAX) {
-            findings.push(Message::from(format!("On {}, ", member.name)).then(problem.text()));
+            add(
+                ProblemKind::OtherFirewall,
+                Message::from(format!("On {}, ", member.name)).then(problem.text()),
+            );
         }
     }
     let reports = reports.iter().filter(|report| status.member(&report.node).is_some());
-    findings.extend(reports.filter_map(|report| drift(report, now)));
+    findings
+        .extend(reports.filter_map(|report| {
+            Some(Problem::new(ProblemKind::Drift, [&report.node], drift(report, now)?))
+        }));
     findings
 }
 
@@ -76,33 +83,31 @@ pub(crate) fn of_sites(status: &ClusterStatus) -> Option<Message> {
 }
 
 /// The finding about a host that is not protected, or not completely or permanently.
-fn protection(host: &str, state: &HostState) -> Option<Message> {
+fn protection(host: &str, state: &HostState) -> Option<(ProblemKind, Message)> {
     match state.protection {
-        Protection::Open if state.is_unprotected() => Some(
-            Message::from(format!("{host} is unprotected: "))
-                .either("no HostEndpoint applies to its interfaces", "all its ports are open")
-                .then(". Run ")
+        Protection::Open if state.is_unprotected() => Some((
+            ProblemKind::Unprotected,
+            Message::from(format!("{host} is unprotected: all its ports are open. Run "))
                 .mention(format!("protect {host}"))
-                .either(
-                    ", or write one as in docs/yaml/protect-a-host.md, then: \
-                     appliance ctl apply -f FILE --confirm 60s",
-                    ".",
-                ),
-        ),
-        Protection::Observed => Some(
+                .then("."),
+        )),
+        Protection::Observed => Some((
+            ProblemKind::Unprotected,
             Message::from(format!("{host} is unprotected: it is only observed, "))
                 .then("and accepts all traffic. To enforce its rules: ")
                 .ctl(format!("protect {host}")),
-        ),
-        Protection::OnTrial => Some(
+        )),
+        Protection::OnTrial => Some((
+            ProblemKind::OnTrial,
             Message::from(format!("{host} is protected only on trial. To keep its protection: "))
                 .ctl("trial confirm"),
-        ),
-        Protection::Partial if state.has_gap(GapKind::Ipv6) => Some(
+        )),
+        Protection::Partial if state.has_gap(GapKind::Ipv6) => Some((
+            ProblemKind::PartlyProtected,
             Message::from(format!("{host} is only partly protected: it accepts all traffic over IPv6. "))
                 .then("Remove `ipv6Support: false` from the FelixConfiguration that this command names: ")
                 .ctl(format!("get nodereport {host} -o yaml")),
-        ),
+        )),
         // An open interface and --no-enforce can be intended. The status of the cluster has advice for the other gaps.
         Protection::Protected
         | Protection::Partial
@@ -113,12 +118,12 @@ fn protection(host: &str, state: &HostState) -> Option<Message> {
 }
 
 /// The finding about another program that keeps changing the rules of a host.
-fn drift(report: &NodeReport, now: OffsetDateTime) -> Option<Message> {
+fn drift(report: &NodeReport, now: Time) -> Option<Message> {
     let node = &report.node;
     let drift = &report.drift;
-    let last = OffsetDateTime::parse(drift.last_repair.as_deref()?, &Rfc3339).ok()?;
+    let last = drift.last_repair.as_deref()?.parse::<Time>().ok()?;
     let repairs = drift.repairs;
-    (repairs >= REPAIRS_MIN && now - last < REPAIRS_RECENT).then(|| {
+    (repairs >= REPAIRS_MIN && now.0.saturating_sub(last.0) < REPAIRS_RECENT_SECONDS).then(|| {
         Message::from(format!("Another program has changed the rules of {node} {repairs} times. "))
             .then("Stop it, or remove `flush ruleset` from its configuration. To see which it is: ")
             .ctl(format!("describe nodereport {node}"))
@@ -127,7 +132,7 @@ fn drift(report: &NodeReport, now: OffsetDateTime) -> Option<Message> {
 
 #[test]
 fn drift_counts_if_it_is_repeated_and_recent() {
-    let now = time::macros::datetime!(2027-01-01 12:00 UTC);
+    let now = time::macros::datetime!(2027-01-01 12:00 UTC).into();
     let finds = |repairs: u64, at: &str| {
         let status = serde_json::json!({"status": {"drift": {"repairs": repairs, "lastRepair": format!("2027-01-01T{at}:00Z")}}});
         drift(&NodeReport::read(&status), now).is_some()

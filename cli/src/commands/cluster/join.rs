@@ -14,8 +14,10 @@ use appliance_protocol::queries::exposure::ExposureRequest;
 use appliance_protocol::queries::impact::ImpactRequest;
 use appliance_protocol::status::ClusterStatus;
 use appliance_resources::command::WarningReason;
+use appliance_resources::host::state::HostState;
 use appliance_resources::host::state::Protection;
 use appliance_resources::{EnforcementState, Kind, LostChanges, Message, ResourceKey};
+use serde_json::json;
 use tokio::time::{Instant, timeout};
 
 use super::args::Join;
@@ -25,18 +27,16 @@ use crate::client::api_path::object_path;
 use crate::client::route::DryRunOnly;
 use crate::cluster_status;
 use crate::config::{DEFAULT_PORT, DEFAULT_SOCKET};
-use crate::enforcement::host_states;
 use crate::enforcement::node_reports::NodeReport;
 use crate::environment::Environment;
 use crate::environment::offline::StoppedChange;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::closed_ports;
+use crate::response::decode;
 use crate::services::nfs;
-use crate::views::plan::PlanView;
 use crate::views::words::many;
 use crate::write::gate::{Consent, Untried};
-use crate::write::plan::PlanRequest;
 
 /// Time limit for the restart of the node and its first copy of the data.
 const WAIT_MAX: Duration = Duration::from_secs(120);
@@ -146,24 +146,22 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
     // Report the result.
     let (name, cluster, others) = (&member.name, &status.cluster, status.members.len() - 1);
     let news = if is_new_member { format!("{name} has joined. ") } else { String::new() };
-    env.console.say_either(
-        &format!("{name} is a member of cluster {cluster}, with {others} more.\n"),
-        format!("{news}The cluster has {}.\n", many(others + 1, "host", "hosts")),
-    );
+    env.console.say(format!("{news}The cluster has {}.\n", many(others + 1, "host", "hosts")));
+
+    env.console.note_json(|| json!({"host": name, "cluster": cluster, "hosts": others + 1}));
 
     let report = client.get(&object_path(&ResourceKey::global(Kind::NodeReport, name))).await;
-    let state = report.ok().and_then(|report| host_states::of_report(&report, &[]));
+    let state = report.ok().and_then(|report| decode::<HostState>(&report["status"]["hostState"]).ok());
     if state.is_some_and(|state| state.protection == Protection::Open && state.is_unprotected()) {
         env.console.say(
-            Message::default()
-                .either("No HostEndpoint applies to it", "It is not protected")
+            Message::from("It is not protected")
                 .then(", so it accepts all traffic. To protect it: ")
                 .ctl("protect")
                 .then("\n"),
         );
     }
     if is_new_member {
-        report_effect(env, &client, name, before.as_ref(), untried.has_shown_plan).await;
+        report_effect(env, &client, name, before.as_ref(), untried.is_complete).await;
     }
     Ok(ExitStatus::Success)
 }
@@ -225,7 +223,7 @@ fn address_and_token(args: &Join) -> Result<(String, Option<String>), Message> {
 
 /// What would happen to the rules of this host with `--keep-rules`. `None` if it has none.
 async fn handover_summary(client: &Client, request: &Switch) -> Result<Option<Message>, CommandError> {
-    // An older node has no dry run. The join itself reports any other error.
+    // The join itself reports an error.
     let request = Switch { keep_rules: true, ..request.clone() };
     let Ok(Switched { summary, .. }) = post(client, &DryRunOnly, &request).await else { return Ok(None) };
 
@@ -241,43 +239,13 @@ async fn report_effect(
     has_shown_plan: bool,
 ) {
     env.console.omits_plan_warnings = has_shown_plan;
-    let shows_own_ports = has_shown_plan || show_past_plan(env, client, host, before).await;
 
-    if !shows_own_ports {
+    if !has_shown_plan {
         warn_of_closed_ports(env, client, before).await;
     } else if let Some(warning) = before.and_then(|before| nfs::warning(before, |_| true)) {
         env.console.warn(warning);
     }
     warn_of_labels(env, client, host).await;
-}
-
-/// Shows the plan after the join, because an older cluster cannot calculate it before. Returns whether that plan has the ports of this
-/// host.
-async fn show_past_plan(
-    env: &mut Environment,
-    client: &Client,
-    host: &str,
-    before: Option<&HostExposure>,
-) -> bool {
-    // The cluster does not know which rules the host had alone, so its plan is right only for a host that had none.
-    let was_open =
-        before.is_some_and(|before| before.exposure.endpoints.is_empty() && before.exposure.nat.is_empty());
-
-    let mut shows_own_ports = false;
-    if let Some(mut planned) = PlanRequest::of_join(host).for_terminal(env, client).await {
-        let groups = &mut planned.plan.change.groups;
-        for group in groups.iter_mut() {
-            group.hosts.retain(|name| was_open || name != host);
-        }
-        groups.retain(|group| !group.hosts.is_empty());
-        shows_own_ports = groups.iter().flat_map(|group| &group.hosts).any(|name| name == host);
-
-        if !planned.plan.is_empty() {
-            env.console.out("\n");
-            planned.show(env, PlanView { is_past: true, ..PlanView::default() });
-        }
-    }
-    shows_own_ports
 }
 
 /// Warns of what the labels of the new member open or close through the existing rules.
@@ -335,7 +303,6 @@ async fn wait_until_following(
 
         let report = NodeReport::read(&client.get(&report_path).await.unwrap_or_default());
         let Some(LostChanges { opens, closes_ssh, .. }) = report.lost_changes.as_deref() else { continue };
-        // An older node reports neither what would open nor a consent.
         let keeps_last_rules = !opens.is_empty() && !has_consent;
         if !keeps_last_rules {
             continue;
@@ -367,8 +334,7 @@ async fn wait_until_member(client: &Client, member: &MemberName) -> Result<Clust
 
 fn not_following(member: &MemberName, state: &str) -> String {
     format!(
-        "{} has joined, but does not follow the cluster after {} s ({state}). It keeps trying; members of an older version need port \
-         2380 too. Read `journalctl -u appliance`",
+        "{} has joined, but does not follow the cluster after {} s ({state}). It keeps trying. Read `journalctl -u appliance`",
         member.name,
         WAIT_MAX.as_secs()
     )

@@ -4,6 +4,7 @@ use std::io::Write;
 
 use appliance_protocol::credentials::{CredentialKind, CredentialRequest, IssuedCredential, Secret};
 use appliance_protocol::kubeconfig::{NewCredentials, write_kubeconfig};
+use serde_json::json;
 
 use super::administer;
 use super::args::{Kubeconfig, Role};
@@ -26,12 +27,17 @@ pub(crate) async fn run(args: &Kubeconfig, env: &mut Environment) -> Result<Exit
         CredentialRequest { user: Some(user.into()), role: role.into(), ttl_seconds, kind, csr: None };
     let issued = administer(&env.client()?, &wanted).await?;
     let text = kubeconfig(user, &issued)?;
+    env.console.note_json(|| json!({"user": user, "role": role, "expires": issued.expires}));
     match file {
-        None => env.console.out(&text),
+        None => {
+            env.console.out(&text);
+            env.console.note_json(|| json!({"kubeconfig": text}));
+        }
         Some(mut file) => {
             let path = args.file.as_deref().map(|path| path.display().to_string()).unwrap_or_default();
             file.write_all(text.as_bytes()).map_err(|error| format!("{path}: {error}"))?;
             file.publish()?;
+            env.console.note_json(|| json!({"file": path}));
             let expires = if issued.expires.is_empty() { "an unknown time" } else { &issued.expires };
             env.console.out(&format!("Wrote {path}: {user}, {role}, until {expires}.\n"));
         }

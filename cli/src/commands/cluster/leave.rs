@@ -42,7 +42,7 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) async fn run(args: &Leave, env: &mut Environment) -> Result<ExitStatus, CommandError> {
-    env.default_reason("the host leaves the cluster".to_string());
+    env.reason.get_or_insert("the host leaves the cluster".to_string());
     let local = local_client(env, "leave")?;
     let status = cluster_status(&local).await?;
     let own = check(&status)?;
@@ -50,8 +50,7 @@ pub(crate) async fn run(args: &Leave, env: &mut Environment) -> Result<ExitStatu
     // Drop the dry run's warning that the host will accept all traffic. That is true only with `--open`, so this command says it itself.
     let warnings = env.console.warnings();
     warnings.withdraw();
-    // An older node does not know NatPolicies, so an error counts as no NAT.
-    let has_nat = stored::has_nat(&local, &own.name).await.unwrap_or(false);
+    let has_nat = stored::has_nat(&local, &own.name).await?;
     let opens = args.open || (!args.closed && ask_whether_to_open(env, &own.name, has_nat)?);
 
     let untried = Untried::of_cluster(env, &local, AdminChange::Leave { open: opens }).await;
@@ -65,10 +64,9 @@ pub(crate) async fn run(args: &Leave, env: &mut Environment) -> Result<ExitStatu
     left?;
     let state = match opens {
         true => open(&local, &checked, &own.name).await?,
-        false => Message::from("It keeps its last ")
-            .either("policy", "rules")
-            .then(", also after a reboot. To open it: ")
-            .shell(OPEN_COMMAND),
+        false => {
+            Message::from("It keeps its last rules, also after a reboot. To open it: ").shell(OPEN_COMMAND)
+        }
     };
     if opens && has_nat {
         env.console.warn(NAT_ENDS);
@@ -154,7 +152,7 @@ fn check(status: &ClusterStatus) -> Result<&MemberStatus, Message> {
         Message::from(format!("{name} has left its cluster already. To open it: ")).shell(OPEN_COMMAND)
     } else if own.restricted {
         Message::from(format!("{name} is restricted. Run "))
-            .mention_in_quotes(format!("member remove {name}"))
+            .mention(format!("member remove {name}"))
             .then(" on an unrestricted host, then \"appliance reset\" here")
     } else if status.members.len() == 1 {
         Message::from(format!("{name} is the only member of its cluster. To delete the cluster: "))
@@ -180,10 +178,8 @@ fn check(status: &ClusterStatus) -> Result<&MemberStatus, Message> {
 
 fn ask_whether_to_open(env: &mut Environment, name: &str, has_nat: bool) -> Result<bool, CommandError> {
     let choice = Message::from(format!("{name} will leave the cluster, which deletes "))
-        .either("its Node and its endpoints", "its labels and its protection")
-        .then(". Afterwards the host is\n  closed  it keeps its ")
-        .either("last policy", "last rules")
-        .then(", which nobody can change until it joins a cluster\n")
+        .then("its labels and its protection. Afterwards the host is\n  closed  it keeps its ")
+        .then("last rules, which nobody can change until it joins a cluster\n")
         .then("  open    it accepts all traffic")
         .then(if has_nat { ", and its port forwards and masquerading end\n" } else { "\n" });
     if !env.interactive {

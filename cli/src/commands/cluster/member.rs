@@ -6,15 +6,15 @@ use appliance_protocol::path;
 use serde_json::json;
 
 use super::args::{Member, MemberNamed};
-use super::{administer, get, message_line, post, print_message, removal};
+use super::{administer, get, post, print_message, removal};
 use crate::client::route::{DryRunOnly, Permit};
 use crate::cluster_status::read;
-use crate::console::printout::{OutputFormat, Printout};
-use crate::enforcement::host_states;
+use crate::console::printout::OutputFormat;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::cluster_status::{members, with_absent_hosts};
 use crate::views;
+use crate::views::page::Page;
 use crate::write::gate::{Consent, Untried};
 
 pub(crate) async fn run(verb: Member, env: &mut Environment) -> Result<ExitStatus, CommandError> {
@@ -38,10 +38,7 @@ async fn list(format: OutputFormat, env: &mut Environment) -> Result<ExitStatus,
     let client = env.client()?;
     let answer = get(&client, path::STATUS).await?;
 
-    let mut status = read(&answer)?;
-    if env.console.will_show_view(format) && !format.is_wide() {
-        host_states::complete(&client, &mut status).await;
-    }
+    let status = read(&answer)?;
 
     // The JSON is passed on as it comes, with the fields of the node's version.
     let mut list = json!({"items": answer["members"]});
@@ -49,28 +46,30 @@ async fn list(format: OutputFormat, env: &mut Environment) -> Result<ExitStatus,
         list["notReturned"] = absent.clone();
     }
 
-    let printout = Printout::in_format(format)
-        .data(|| list)
-        .for_pipe(|| with_absent_hosts(members(&status, env.now, format.is_wide()), &status).render())
-        .for_terminal(|screen| views::cluster::members::render(screen, &status))
-        .without_view_if(format.is_wide());
-    env.console.print(printout);
+    let (now, clock) = (env.now, env.clock());
+    env.console.print(
+        format,
+        || list,
+        |screen| match format {
+            OutputFormat::Wide => {
+                Page::of_table(screen, &with_absent_hosts(members(&status, now), &status).render())
+            }
+            _ => views::cluster::members::render(screen, &status, clock),
+        },
+    );
     Ok(ExitStatus::Success)
 }
 
-/// Promotes or demotes a member. The node's message names the new Raft role, so a terminal shows the plainer text `result` instead.
+/// Promotes or demotes a member. The node's message names the new Raft role, so the plainer text `result` is shown instead.
 async fn change_vote(
     member: &str,
     request: VoteChange<'_>,
     result: &str,
     env: &mut Environment,
 ) -> Result<ExitStatus, CommandError> {
-    let answer = administer(&env.client()?, &request).await?;
+    administer(&env.client()?, &request).await?;
 
-    let printout = Printout::default()
-        .for_pipe(|| message_line(&answer, format!("{member} {result}.")).to_string())
-        .for_terminal(|screen| views::cluster::members::changed(screen, &format!("{member} {result}")));
-    env.console.print(printout);
+    env.console.show(views::cluster::members::changed(env.console.screen(), &format!("{member} {result}")));
     Ok(ExitStatus::Success)
 }
 

@@ -14,7 +14,6 @@ pub(crate) mod leave;
 pub(crate) mod member;
 pub(crate) mod ping;
 pub(crate) mod recover;
-mod released;
 mod removal;
 pub(super) mod reseed;
 pub(crate) mod resume;
@@ -30,7 +29,7 @@ use appliance_protocol::members::Done;
 use appliance_protocol::path;
 use appliance_protocol::request::{Administration, Request, Write};
 use appliance_protocol::status::ClusterStatus;
-use appliance_resources::{FailureCause, Message};
+use appliance_resources::Message;
 use serde_json::Value;
 
 use crate::client::Client;
@@ -105,14 +104,9 @@ async fn post<R: Request<Class = Write>>(
 
 /// Prints the message of a response, or `otherwise` if it has none.
 fn print_message(env: &mut Environment, done: &Done, otherwise: impl Into<Message>) {
-    env.console.say(message_line(done, otherwise));
-}
-
-/// The line that [`print_message`] prints.
-fn message_line(done: &Done, otherwise: impl Into<Message>) -> Message {
     let message = if done.message.is_empty() { otherwise.into() } else { done.text() };
 
-    message.then("\n")
+    env.console.say(message.then("\n"));
 }
 
 /// Prints the message of a revocation, or `otherwise`. That response is a Kubernetes `Status`, whose message is plain text.
@@ -133,9 +127,6 @@ fn cluster_error(error: ClientError) -> CommandError {
     let message = match api.code {
         401 => after("connection is unauthorized: ").then("; the node does not accept these credentials"),
         403 => after("connection is unauthorized: "),
-        404 if api.cause == FailureCause::UnknownPath => Message::from(
-            "this node runs an older version without this command: upgrade it, or use another node with --server",
-        ),
         503 => {
             after("the node cannot serve this now: ").then("; ").mention("cluster status").then(" shows why")
         }

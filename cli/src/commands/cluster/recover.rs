@@ -10,17 +10,16 @@ use appliance_protocol::credentials::TokenRequest;
 use appliance_protocol::members::Recovery;
 use appliance_protocol::status::{ClusterStatus, MemberRole, MemberStatus};
 use appliance_resources::Message;
+use serde_json::json;
 
 use super::args::Recover;
 use super::token::join_command;
 use super::{administer, cluster_status, post, wait_for_status};
 use crate::client::Client;
 use crate::cluster_status::{RecoveryCandidate, recovery_candidate};
-use crate::console::printout::Printout;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::table::Table;
-use crate::views::page::Page;
 use crate::write::gate::{Consent, Untried};
 
 /// Time limit for the restart of the node. A large store takes longer.
@@ -48,8 +47,7 @@ pub(crate) async fn run(args: &Recover, env: &mut Environment) -> Result<ExitSta
         .into());
     }
 
-    let is_for_person = env.console.screen().is_some();
-    env.console.err(describe_losses(&status, &name, is_for_person));
+    env.console.err(describe_losses(&status, &name));
     check_for_election(args, &status)?;
     check_for_newer_data(args, &status, &name)?;
 
@@ -61,19 +59,15 @@ pub(crate) async fn run(args: &Recover, env: &mut Environment) -> Result<ExitSta
     post(&client, &checked, &wanted).await?;
     env.console.err(format!("{name} restarts as the only member …\n"));
     let revision = wait_until_recovered(&client).await?;
-    env.console.say_either(
-        &format!("Recovered: {name} is the leader and accepts writes, at revision {revision}.\n"),
-        format!("Recovered: you can change the rules again, and {name} is the only host that votes.\n"),
-    );
+    env.console
+        .say(format!("Recovered: you can change the rules again, and {name} is the only host that votes.\n"));
+    env.console.outcome().record().note_revision(revision);
     advise_joins(env, &client, &status).await?;
     Ok(ExitStatus::Success)
 }
 
-/// Describes the state of each member, and what a recovery loses. `here` is the name of the answering member. The table for a person
-/// leaves out the log positions, because the command compares them itself.
-fn describe_losses(status: &ClusterStatus, here: &str, is_for_person: bool) -> String {
-    let number = |number: Option<u64>| number.map_or_else(|| "?".to_string(), |number| number.to_string());
-
+/// Describes the state of each member, and what a recovery loses. `here` is the name of the answering member.
+fn describe_losses(status: &ClusterStatus, here: &str) -> String {
     let row = |member: &MemberStatus| {
         let state = match (status.is_reachable(member), member.diverged) {
             (_, true) => "DIVERGED",
@@ -82,26 +76,9 @@ fn describe_losses(status: &ClusterStatus, here: &str, is_for_person: bool) -> S
             (false, _) if status.is_uninformed() => "unknown",
             (false, _) => "lost",
         };
-        if is_for_person {
-            return vec![member.name.clone(), state.to_string()];
-        }
-
-        vec![
-            member.name.clone(),
-            member.role.to_string(),
-            state.to_string(),
-            number(member.applied),
-            number(member.last),
-            number(member.last_term),
-            number(member.revision),
-        ]
+        vec![member.name.clone(), state.to_string()]
     };
 
-    let headings: &[&str] = match is_for_person {
-        true => &["HOST", "STATE"],
-        false => &["NAME", "ROLE", "STATE", "APPLIED", "LAST", "LAST TERM", "REVISION"],
-    };
-    let voters = if is_for_person { "hosts that vote" } else { "voters" };
     let has_row = |member: &&MemberStatus| member.is_in_group() || status.is_answering(member);
     let rows = status.members.iter().filter(has_row).map(row).collect();
     let lost: Vec<&str> =
@@ -120,7 +97,7 @@ fn describe_losses(status: &ClusterStatus, here: &str, is_for_person: bool) -> S
         _ => String::new(),
     };
     format!(
-        "Cluster {}: {} of {} {voters} are reachable, {} are needed.\n\n{}\
+        "Cluster {}: {} of {} hosts that vote are reachable, {} are needed.\n\n{}\
          Try first to start {lost}. If enough of them return, nothing is lost.\n{exception}\
          A recovery loses every write that only {lost} had. {here} continues alone with its own data, and the other \
          hosts join it.\n\
@@ -130,7 +107,7 @@ fn describe_losses(status: &ClusterStatus, here: &str, is_for_person: bool) -> S
         status.reachable_voters(),
         status.voters().count(),
         status.quorum_size(),
-        Table::new(headings, rows).render(),
+        Table::new(&["HOST", "STATE"], rows).render(),
     )
 }
 
@@ -253,32 +230,25 @@ async fn advise_joins(
     };
 
     let has_restricted = before.members.iter().any(|member| member.restricted);
-    let steps = |join: &str| steps_to_join(&advice, join, has_restricted);
-    let installed = format!("{}\n  systemctl start appliance", join_command(&issued));
+    let command = join_command(&issued);
 
-    // Scripts read the released command, which runs the node in the foreground.
-    let printout = Printout::default()
-        .for_pipe(|| steps(&issued.join).to_string())
-        .pipe_note(format!(
-            "On a host with the package, use these instead of the last command:\n  {installed}"
-        ))
-        .for_terminal(|screen| Page::of_prose(screen, steps(&installed)));
-    env.console.print(printout);
+    env.console.say(steps_to_join(&advice, &command, has_restricted));
+    env.console.note_json(|| json!({"token": issued.token, "joinCommand": command}));
     Ok(())
 }
 
-/// The commands with which another host gives up its data and joins again. `join` is the last of them.
+/// The commands with which another host gives up its data and joins again.
 fn steps_to_join(heading: &str, join: &str, has_restricted_hosts: bool) -> Message {
     let commands = format!(
         "\n{heading}\n  \
          systemctl stop appliance\n  \
          mkdir /var/lib/appliance.before-recovery\n  \
          find /var/lib/appliance -mindepth 1 -maxdepth 1 ! -name dataplane -exec mv -t /var/lib/appliance.before-recovery {{}} +\n  \
-         {join}\n\
+         {join}\n  \
+         systemctl start appliance\n\
          The token is valid for 24 h. Each host keeps enforcing its last "
     );
-    let mut text =
-        Message::from(commands).either("policy", "rules").then(" meanwhile, also after a reboot.\n");
+    let mut text = Message::from(commands).then("rules meanwhile, also after a reboot.\n");
 
     if has_restricted_hosts {
         text += "This token must not reach a restricted host. For each of these: ";

@@ -9,12 +9,12 @@ use appliance_protocol::members::{
 use appliance_resources::Message;
 use appliance_resources::compact::CollectMap;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
+use serde_json::json;
 
 use super::args::MemberRemove;
-use super::{cluster_error, cluster_status, message_line, post, print_message};
+use super::{cluster_error, cluster_status, post, print_message};
 use crate::client::Client;
 use crate::client::route::DryRunOnly;
-use crate::console::printout::Printout;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
@@ -62,6 +62,7 @@ async fn remove_several(args: &MemberRemove, env: &mut Environment) -> Result<Ex
     }
 
     env.console.out(&table(&hosts, args.purge));
+    env.console.note_json(|| json!({"selected": hosts}));
     let ids = hosts.iter().map(|host| host.member.id.clone()).collect();
     let untried =
         Untried::of_cluster(env, &client, AdminChange::Remove { hosts: ids, purge: args.purge }).await;
@@ -76,6 +77,7 @@ async fn remove_several(args: &MemberRemove, env: &mut Environment) -> Result<Ex
         names.extend(remove_batch(env, &client, &checked, &request, batch).await?);
     }
 
+    env.console.note_json(|| json!({"removed": names}));
     if !args.purge && !names.is_empty() {
         let note = Message::from(
             "The labels, the protection and the rules of each are still stored. To delete them: ",
@@ -176,25 +178,17 @@ async fn remove(name: &str, yes: bool, env: &mut Environment) -> Result<ExitStat
         "{} ({}) will be removed from the cluster permanently. ",
         member.name, member.id
     ))
-    .then("Its host keeps enforcing its ")
-    .either("last policy", "last rules")
-    .then(".");
+    .then("Its host keeps enforcing its last rules.");
 
     let change = AdminChange::Remove { hosts: vec![member.id.clone()], purge: false };
     let checked =
         Untried::of_cluster(env, &client, change).await.pass(env, Consent::always(yes, question))?;
 
-    let answer = post(&client, &checked, &MemberChange::Remove(&member.id)).await?;
+    post(&client, &checked, &MemberChange::Remove(&member.id)).await?;
 
-    let name = &member.name;
     let is_restricted = status.member(&member.id).is_some_and(|member| member.restricted);
-    let done = message_line(&answer, format!("{name} ({}) is removed.", member.id));
-    let rest = "Its Node and its host endpoints are still stored. To delete them:";
-
-    let printout = Printout::default()
-        .for_pipe(|| format!("{done}{rest} appliance ctl delete node {name}\n"))
-        .for_terminal(|screen| members::removed(screen, name, is_restricted));
-    env.console.print(printout);
+    env.console.show(members::removed(env.console.screen(), &member.name, is_restricted));
+    env.console.note_json(|| json!({"removed": [member.name]}));
     Ok(ExitStatus::Success)
 }
 

@@ -21,9 +21,7 @@ pub(crate) async fn run(
     let name = cluster_status(&client).await?.answering_name();
     let question =
         Message::from(format!("{name} will move its data aside and fetch a new copy from its peers. "))
-            .then("It keeps enforcing its ")
-            .either("last policy", "last rules")
-            .then(" meanwhile.");
+            .then("It keeps enforcing its last rules meanwhile.");
     confirm(env, yes, &question)?;
     let answer = administer(&client, &Reseed {}).await?;
     let done = Message::from(format!("{name} fetches a new copy; "))

@@ -37,7 +37,7 @@ pub(crate) async fn run(yes: bool, env: &mut Environment) -> Result<ExitStatus, 
     let untried = Untried::of_cluster(env, &client, AdminChange::Resume).await;
 
     // Prefer the plan to the reports of the hosts, because the reports ignore the protection that this command puts back.
-    if !untried.has_shown_plan {
+    if !untried.is_complete {
         for (host, opens) in &preview.opens {
             env.console.err(format!("On {host}, the present rules of the cluster would allow: {opens}\n"));
         }
@@ -55,14 +55,14 @@ pub(crate) async fn run(yes: bool, env: &mut Environment) -> Result<ExitStatus, 
             .then(" shows the rules that the cluster has.");
     let consent = match hosts.is_empty() {
         // Clearing a report changes no rule, so a script needs no `--yes`.
-        true => Consent::always(yes || env.console.screen().is_none(), LOSSES_END),
+        true => Consent::always(yes || env.console.screen().is_plain, LOSSES_END),
         false => Consent::always(yes, question),
     };
     let checked = untried.pass(env, consent)?;
 
     // Resume only the hosts that were shown, because another host can report while a person reads the plan.
     let shown = hosts.into_iter().map(str::to_owned).chain(preview.lost.keys().cloned());
-    let only = (preview.can_select && !yes).then(|| shown.collect());
+    let only = (!yes).then(|| shown.collect());
     let response = post(&client, &checked, &Resume { dry_run: false, only }).await?;
     print_message(env, &response, NOTHING_TO_DO);
     Ok(ExitStatus::Success)

@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use appliance_protocol::path;
-use appliance_protocol::snapshot::Restored;
 use appliance_resources::FailureCause;
 use serde_json::{Value, json};
 
@@ -11,7 +10,6 @@ use super::args::{Snapshot, SnapshotRestore, SnapshotSave, SnapshotStatus};
 use super::atomic_file::AtomicFile;
 use super::cluster_error;
 use crate::client::api_path::with_query;
-use crate::console::printout::{OutputFormat, Printout};
 use crate::environment::Environment;
 use crate::environment::offline::{RestoreArgs, StoppedChange};
 use crate::error::ClientError;
@@ -37,6 +35,12 @@ async fn save(args: &SnapshotSave, env: &mut Environment) -> Result<ExitStatus, 
     let path = with_query(path::SNAPSHOT, &[("resourceVersion", args.stale.then_some("0"))]);
     let client = env.client()?;
     if args.file == Path::new("-") {
+        if env.console.is_json() {
+            return Err(
+                "standard output cannot have both the snapshot and JSON; name a file, or leave out --json"
+                    .into(),
+            );
+        }
         let saved = client.download(&path, &mut std::io::stdout().lock()).await.map_err(save_error)?;
         // The snapshot is on standard output, so the message goes to standard error.
         env.console.err(format!("revision {}, {} bytes, verified\n", saved.revision, saved.bytes));
@@ -46,13 +50,10 @@ async fn save(args: &SnapshotSave, env: &mut Environment) -> Result<ExitStatus, 
     let mut file = AtomicFile::create(&args.file, args.force)?;
     let saved = client.download(&path, &mut file).await.map_err(save_error)?;
     file.publish()?;
-    let (path, revision, bytes) = (args.file.display(), saved.revision, saved.bytes);
 
-    let printout = Printout::default()
-        .for_pipe(|| format!("Saved {path}: revision {revision}, {bytes} bytes, verified.\n"))
-        .pipe_note(SECOND_FILE)
-        .for_terminal(|screen| views::snapshot::saved(screen, &path.to_string(), bytes));
-    env.console.print(printout);
+    let path = args.file.display().to_string();
+    env.console.show(views::snapshot::saved(env.console.screen(), &path, saved.bytes));
+    env.console.note_json(|| json!({"file": path, "revision": saved.revision, "bytes": saved.bytes}));
     Ok(ExitStatus::Success)
 }
 
@@ -73,33 +74,24 @@ fn status(args: &SnapshotStatus, env: &mut Environment) -> Result<ExitStatus, Co
     drop(activity);
 
     let format = args.format.output;
-    let details = fields(&json!(info.file));
+    env.console.print(format, || json!(info), |screen| views::snapshot::contents(screen, &info));
 
-    let printout = Printout::in_format(format)
-        .data(|| json!(info))
-        .for_pipe(|| details.clone())
-        .for_terminal(|screen| views::snapshot::contents(screen, &info));
-    env.console.print(printout);
-
-    if format.is_wide() && env.console.will_show_view(format) {
-        env.console.out(&format!("\n{details}"));
+    if format.is_wide() {
+        env.console.out(&format!("\n{}", fields(&json!(info.file))));
     }
     Ok(ExitStatus::Success)
 }
 
 async fn restore(args: SnapshotRestore, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let output = args.format.output;
-    let directory = args.data_dir.display().to_string();
     let SnapshotRestore { file, data_dir, node_name, keep_members, leave_out, revision_jump, yes, format: _ } =
         args;
     let arguments =
         RestoreArgs { file, data_dir, node_name, revision_jump, seal_key: keep_members, leave_out };
     let kept_hosts = (env.offline.kept_hosts)(arguments.clone())?;
 
-    // With another format, standard output has only the result.
-    if output != OutputFormat::Table {
-        env.console.screens.out = None;
-    }
+    // With JSON or YAML, standard output has only the result.
+    env.console.has_data = output.is_data();
     // Show what the restore would change, and get the consent of the operator.
     let untried = Untried::of_stopped_node(env, StoppedChange::Restore(arguments.clone())).await;
     let consent = match &kept_hosts {
@@ -119,21 +111,12 @@ async fn restore(args: SnapshotRestore, env: &mut Environment) -> Result<ExitSta
     drop(activity);
 
     let mut result = json!(restored);
-    let details = fields(&json!(Restored { kept_hosts: None, ..restored.clone() }));
     if let Some(warning) = warning {
         result["warnings"] = json!([warning.to_string()]);
         env.console.warn(warning);
     }
 
-    let next = match kept_hosts {
-        Some(_) => "and wait a minute for the others:\n  appliance ctl cluster check",
-        None => "then join the others, each after `appliance reset`:\n  appliance ctl token create",
-    };
-    let printout = Printout::in_format(output)
-        .data(|| result)
-        .for_pipe(|| format!("{details}Start this host with --data-dir {directory}, {next}\n"))
-        .for_terminal(|screen| views::snapshot::restored(screen, &restored));
-    env.console.print(printout);
+    env.console.print(output, || result, |screen| views::snapshot::restored(screen, &restored));
     Ok(ExitStatus::Success)
 }
 

@@ -4,37 +4,36 @@
 //! information.
 
 use appliance_protocol::path;
+use appliance_protocol::problem::{Problem, ProblemKind, Subject};
 use appliance_protocol::status::ClusterStatus;
 use appliance_protocol::status::StatusFlags;
-use appliance_resources::Message;
+use appliance_resources::{Kind, Message};
 use serde_json::{Value, json};
-use time::OffsetDateTime;
 
 use super::args::{OutputFlag, Risk};
 use super::{cluster_error, findings};
 use crate::client::Client;
-use crate::cluster_status::advice::advice_for_check;
+use crate::client::api_path::{collection_path, with_query};
+use crate::cluster_status::advice::advice;
 use crate::cluster_status::read;
-use crate::console::printout::{OutputFormat, Printout};
-use crate::enforcement::host_states;
+use crate::console::printout::OutputFormat;
 use crate::enforcement::node_reports::{self, NodeReport, not_enforced, unreported_endpoints};
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
+use crate::facts::clock::Clock;
 use crate::object;
 use crate::output::cluster_status;
 use crate::views::cluster::health;
-use crate::views::page::{Page, Span};
-use crate::views::screen::Screen;
+use crate::views::page::Page;
 
-/// Upper limit for the objects that are listed as not enforced.
-const REFUSED_MAX: usize = 20;
+/// Upper limit for the notes about open interfaces.
+const NOTES_MAX: usize = 20;
 
 pub(crate) async fn run(args: &OutputFlag, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
     let format = args.output;
-    let is_view = env.console.will_show_view(format);
-    let BestStatus { answer, mut status, without_quorum } = best_status(&client, is_view).await?;
+    let BestStatus { mut answer, status, without_quorum } = best_status(&client).await?;
     if !without_quorum.is_empty() {
         env.console.err(format!(
             "{} has no quorum; this is the status of {}.\n",
@@ -43,49 +42,30 @@ pub(crate) async fn run(args: &OutputFlag, env: &mut Environment) -> Result<Exit
         ));
     }
 
-    // The view and the text need different facts from the node.
-    let mut printout = Printout::in_format(format).data(|| answer);
-    if is_view {
-        let (problems, uncovered) = examine(&client, &mut status, &[], env.now).await;
-        let details = format.is_wide().then(|| cluster_status::details(&status, env.now, true));
-        let status = &status;
+    let (now, clock) = (env.now, env.clock());
+    let (problems, uncovered) = examine(&client, &status, &[], clock).await;
+    let mut notes = [Message::all_received(&status.note_parts, &status.notes), uncovered].concat();
+    notes.retain(|note| !note.to_string().is_empty());
+    notes.extend(findings::of_sites(&status));
+    notes.extend(waiting_rules(&status));
 
-        printout = printout
-            .for_terminal(move |screen| view(screen, status, &problems.for_people(), uncovered, details));
-    } else if !format.is_data() {
-        let (reports, refused) = read_reports(&client, &status).await;
-        let uncovered = limited(reports.iter().filter_map(node_reports::uncovered));
-        let text = cluster_status::status(&status, &refused, &uncovered, env.now, format.is_wide());
-
-        printout = printout.for_pipe(move || text.to_string());
-    }
-    env.console.print(printout);
+    answer["problems"] = problem_data(&problems);
+    answer["notes"] = notes.iter().map(Message::to_string).collect();
+    env.console.print(
+        format,
+        || answer,
+        |screen| {
+            let mut page = health::status(screen, &status, &problems, &notes, clock);
+            if format.is_wide() {
+                page.separate();
+                page.verbatim_lines(&cluster_status::details(&status, now));
+            }
+            page
+        },
+    );
 
     // Scripts use the exit status to check for a quorum.
     Ok(if status.quorum { ExitStatus::Success } else { ExitStatus::Failure })
-}
-
-/// The status for a terminal. `uncovered` are notes about open interfaces, and `details` the lines that `-o wide` adds.
-fn view(
-    screen: Screen,
-    status: &ClusterStatus,
-    problems: &[Message],
-    uncovered: Vec<Message>,
-    details: Option<Message>,
-) -> Page {
-    let mut notes = [Message::all_received(&status.note_parts, &status.notes), uncovered].concat();
-    notes.retain(|note| !note.for_people().is_empty());
-    notes.extend(findings::of_sites(status));
-    notes.extend(waiting_rules(status));
-
-    let mut page = health::status(screen, status, problems, &notes);
-    if let Some(details) = details {
-        page.separate();
-        for line in details.for_people().lines() {
-            page.verbatim(0, &Span::plain(line.trim_end()));
-        }
-    }
-    page
 }
 
 /// `cluster check`: lists the problems, and fails if there are any. `accepted` are the risks that `--accept` excuses.
@@ -96,23 +76,13 @@ pub(crate) async fn check(
     env: &mut Environment,
 ) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
-    let has_idle_rules = true;
-    let BestStatus { mut status, .. } = best_status(&client, has_idle_rules).await?;
-    let (found, _) = examine(&client, &mut status, accepted, env.now).await;
-    let problems = found.in_released_order();
+    let BestStatus { status, .. } = best_status(&client).await?;
+    let (problems, _) = examine(&client, &status, accepted, env.clock()).await;
 
-    let texts = Vec::from_iter(problems.iter().map(Message::to_string));
-    let answer = json!({"ok": problems.is_empty(), "problems": texts});
-
-    let printout = Printout::in_format(format).data(|| answer);
-    env.console.print(match problems.is_empty() && quiet {
-        true => printout,
-        false => printout
-            .for_pipe(|| match problems.is_empty() {
-                true => "No problems found.\n".to_owned(),
-                false => cluster_status::list("- ", &problems).to_string(),
-            })
-            .for_terminal(|screen| health::check(screen, &status, &found.for_people())),
+    let data = || json!({"ok": problems.is_empty(), "problems": problem_data(&problems)});
+    env.console.print(format, data, |screen| match problems.is_empty() && quiet {
+        true => Page::new(screen),
+        false => health::check(screen, &status, &problems),
     });
 
     if status.quorum && status.voters().count() == 2 && !accepted.contains(&Risk::TwoVoters) {
@@ -121,8 +91,7 @@ pub(crate) async fn check(
         env.console.err(hint.then("\n"));
     }
 
-    // This is a warning and not a problem, because existing scripts rely on the exit status and the standard output of such a cluster. Cron
-    // mails standard error too.
+    // This is a warning and not a problem, because many clusters have only one site. Cron mails standard error too.
     if let Some(warning) = findings::of_sites(&status)
         && !accepted.contains(&Risk::OneSite)
     {
@@ -134,48 +103,32 @@ pub(crate) async fn check(
     Ok(if problems.is_empty() { ExitStatus::Success } else { ExitStatus::Failure })
 }
 
-/// The problems of a cluster that need an operator.
-pub(crate) struct Problems {
-    /// What `ctl` concludes from the status.
-    advice: Vec<Message>,
-    /// What the node itself reports.
-    alarms: Vec<Message>,
-    /// The objects that are not enforced, and the gaps in the protection of hosts.
-    of_hosts: Vec<Message>,
-}
-
-impl Problems {
-    /// The order for scripts, which must stay as in earlier releases.
-    fn in_released_order(&self) -> Vec<Message> {
-        [&self.advice[..], &self.alarms, &self.of_hosts].concat()
-    }
-
-    /// The order for a terminal. Alarms come first, because an alarm can be the cause of the advice, and can have a better remedy.
-    pub(crate) fn for_people(&self) -> Vec<Message> {
-        [&self.alarms[..], &self.advice, &self.of_hosts].concat()
-    }
-}
-
-/// Completes the status with the states of the hosts. Returns the problems, and the notes about the open interfaces of protected hosts.
+/// Returns the problems of a cluster, and the notes about the open interfaces of protected hosts. The alarms of the node come first, because
+/// an alarm can be the cause of other problems, and can have a better remedy.
 pub(crate) async fn examine(
     client: &Client,
-    status: &mut ClusterStatus,
+    status: &ClusterStatus,
     accepted: &[Risk],
-    now: OffsetDateTime,
-) -> (Problems, Vec<Message>) {
+    clock: Clock,
+) -> (Vec<Problem>, Vec<Message>) {
     let (reports, refused) = read_reports(client, status).await;
-    host_states::complete(client, status).await;
 
-    let refused = refused.iter().map(|line| Message::from("Not enforced: ").then(line));
-    let problems = Problems {
-        advice: advice_for_check(status, accepted.contains(&Risk::TwoVoters), now),
-        alarms: Message::all_received(&status.alarm_parts, &status.alarms),
-        of_hosts: refused
-            .chain(limited(findings::of_reports(status, &reports, now)))
-            .chain(stopped_rules(status))
-            .collect(),
-    };
+    let mut problems = status.alarms();
+    problems.extend(advice(status, accepted.contains(&Risk::TwoVoters), clock));
+    problems.extend(refused);
+    problems.extend(findings::of_reports(status, &reports, clock.now));
+    problems.extend(stopped_rules(status).map(|text| Problem::of_cluster(ProblemKind::StoppedRule, text)));
+
     (problems, limited(reports.iter().filter_map(node_reports::uncovered)))
+}
+
+/// The problems for JSON. A problem of several hosts has one item for each of them.
+pub(crate) fn problem_data(problems: &[Problem]) -> Value {
+    let items = problems.iter().flat_map(|Problem { subject: Subject { kind, hosts }, text }| {
+        let hosts = hosts.iter().map(Some).chain(hosts.is_empty().then_some(None));
+        hosts.map(move |host| json!({"kind": kind, "host": host, "message": text.to_string()}))
+    });
+    items.collect()
 }
 
 /// The idle rules that are a problem: the NAT rules that have stopped.
@@ -195,13 +148,20 @@ fn idle_rules(status: &ClusterStatus, are_problems: bool) -> impl Iterator<Item 
     rules.map(|rule| Message::from(format!("The rule {}.", rule.text)).printable())
 }
 
-/// The reports of the nodes, and one line for each object that they do not enforce. The member reads them from its local copy, which needs
+/// The reports of the nodes, and one problem for each object that they do not enforce. The member reads them from its local copy, which needs
 /// no quorum.
-async fn read_reports(client: &Client, status: &ClusterStatus) -> (Vec<NodeReport>, Vec<Message>) {
-    let (reports, endpoints) = match host_states::reports_and_endpoints(client).await {
-        Ok((reports, endpoints)) => (NodeReport::read_list(&reports), endpoints),
+async fn read_reports(client: &Client, status: &ClusterStatus) -> (Vec<NodeReport>, Vec<Problem>) {
+    let list = |kind| with_query(&collection_path(kind, None), &[("resourceVersion", Some("0"))]);
+    let both = async {
+        let reports = client.get_without_retry(&list(Kind::NodeReport)).await?;
+        let endpoints = client.without_warnings(client.get_without_retry(&list(Kind::HostEndpoint))).await?;
+        Ok::<_, ClientError>((NodeReport::read_list(&reports), endpoints))
+    };
+    let (reports, endpoints) = match both.await {
+        Ok(both) => both,
         Err(error) => {
-            return (Vec::new(), vec![format!("cannot read which objects are not enforced: {error}").into()]);
+            let text = format!("cannot read which objects are not enforced: {error}");
+            return (Vec::new(), vec![Problem::of_cluster(ProblemKind::NotChecked, text)]);
         }
     };
     let mut refused = not_enforced(&reports);
@@ -213,14 +173,14 @@ async fn read_reports(client: &Client, status: &ClusterStatus) -> (Vec<NodeRepor
     endpoints.retain(|endpoint| !is_awaited(node_reports::node_of(endpoint)));
 
     refused.extend(unreported_endpoints(&endpoints, &status.members));
-    (reports, limited(node_reports::lines(&refused, status)))
+    (reports, node_reports::problems(&refused, status))
 }
 
 fn limited(lines: impl IntoIterator<Item = impl Into<Message>>) -> Vec<Message> {
     let mut lines = Vec::from_iter(lines.into_iter().map(Into::into));
-    if lines.len() > REFUSED_MAX {
-        let more = lines.len() - REFUSED_MAX;
-        lines.truncate(REFUSED_MAX);
+    if lines.len() > NOTES_MAX {
+        let more = lines.len() - NOTES_MAX;
+        lines.truncate(NOTES_MAX);
         lines.push(Message::from(format!("{more} more; to see them all: ")).ctl("get nodereport -o yaml"));
     }
     lines
@@ -235,8 +195,8 @@ struct BestStatus {
 }
 
 /// Asks the servers until one has a quorum. If none has, returns the status of the member that reaches the most voters.
-async fn best_status(client: &Client, has_idle_rules: bool) -> Result<BestStatus, CommandError> {
-    let path = StatusFlags { view: has_idle_rules }.append_to(path::STATUS);
+async fn best_status(client: &Client) -> Result<BestStatus, CommandError> {
+    let path = StatusFlags { view: true }.append_to(path::STATUS);
 
     let mut without_quorum: Vec<(Value, ClusterStatus)> = Vec::new();
     for _ in 0..client.servers() {

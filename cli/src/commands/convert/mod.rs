@@ -10,7 +10,7 @@ mod rules;
 use appliance_resources::manifest::normalize;
 use appliance_resources::yaml::{self, Node, Tree, YamlError};
 use appliance_resources::{AnyResource, DecodeError, FieldErrors, FieldWarning, Unknown};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::args::{Convert, Input};
 use crate::environment::Environment;
@@ -51,6 +51,7 @@ pub(crate) fn run(args: &Convert, env: &mut Environment) -> Result<ExitStatus, C
         }
     }
 
+    env.console.note_json(|| json!({"items": converted}));
     match converted.as_slice() {
         [] => return Err("the files have no resources to convert".into()),
         [only] => env.console.out(&render(only)),

@@ -31,7 +31,11 @@ pub(crate) async fn run(args: Datastore, env: &mut Environment) -> Result<ExitSt
         Datastore::Migrate(Migrate::Import(args)) => return import::run(&args, env).await,
         Datastore::Migrate(Migrate::Lock) => set_ready(env, false).await?,
         Datastore::Migrate(Migrate::Unlock) => set_ready(env, true).await?,
-        Datastore::Migrate(Migrate::Export) => export(&env.client()?).await?,
+        Datastore::Migrate(Migrate::Export) => {
+            let objects = export(&env.client()?).await?;
+            env.console.note_json(|| json!({"items": objects}));
+            Vec::from_iter(objects.iter().map(yaml::write)).join("---\n")
+        }
     };
     env.console.out(&text);
     Ok(ExitStatus::Success)
@@ -67,8 +71,8 @@ fn cluster_information() -> ResourceKey {
     ResourceKey::global(Kind::ClusterInformation, "default")
 }
 
-/// All objects as documents. Tiers are the first, because policies need them.
-async fn export(client: &Client) -> Result<String, CommandError> {
+/// All objects. Tiers are the first, because policies need them.
+async fn export(client: &Client) -> Result<Vec<Value>, CommandError> {
     let information = cluster_information();
     let found = client.get(&object_path(&information)).await;
     let found = found.map_err(|error| own_cause("get", &information, &error))?;
@@ -80,18 +84,15 @@ async fn export(client: &Client) -> Result<String, CommandError> {
     kinds.compact_sort_by_key(|kind| *kind != Kind::Tier);
     let mut documents = Vec::new();
     for kind in kinds.into_iter().filter(|kind| kind.is_stored()) {
-        let list = match client.get(&collection_path(kind, None)).await {
-            Err(error) if error.is_unknown_kind(kind) => continue,
-            list => list?,
-        };
+        let list = client.get(&collection_path(kind, None)).await?;
         let items = object::items(&list).iter();
         documents.extend(items.filter(|item| !belongs_to_cluster(kind, object::name(item))).map(document));
     }
-    Ok(documents.join("---\n"))
+    Ok(documents)
 }
 
-fn document(object: &Value) -> String {
+fn document(object: &Value) -> Value {
     let mut object = object::without_server_fields(object.clone());
     object::take_version(&mut object);
-    yaml::write(&object)
+    object
 }

@@ -13,13 +13,8 @@ use crate::object::{array, text};
 pub(super) async fn describe(reader: &Reader, endpoint: &Value) -> Result<String, ClientError> {
     let expected: Vec<&str> = array(endpoint, "/spec/expectedIPs").iter().filter_map(Value::as_str).collect();
     let found = if expected.is_empty() {
-        match reader.client.get(path::ADDRESSES).await {
-            Ok(answer) => reported(endpoint, &serde_json::from_value(answer).unwrap_or_default()),
-            Err(ClientError::Api(error)) if error.code == 404 => {
-                "unknown, because the node that answers has an older version".to_string()
-            }
-            Err(error) => return Err(error),
-        }
+        let answer = reader.client.get(path::ADDRESSES).await?;
+        reported(endpoint, &serde_json::from_value(answer).unwrap_or_default())
     } else {
         format!("{} (from expectedIPs)", expected.join(", "))
     };

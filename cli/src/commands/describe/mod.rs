@@ -10,7 +10,7 @@ mod relations;
 
 use appliance_resources::compact::CompactSort;
 use appliance_resources::{Kind, ResourceKey, yaml};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::args::Describe;
 use crate::client::Client;
@@ -39,9 +39,12 @@ pub(crate) async fn run(args: &Describe, env: &mut Environment) -> Result<ExitSt
     let reader = Reader { client: env.client()?, stale: args.stale };
     let mut status = ExitStatus::Success;
     for (index, target) in targets.iter().enumerate() {
-        match describe(&reader, target).await {
-            Ok(text) if index == 0 => env.console.out(&text),
-            Ok(text) => env.console.out(&format!("\n{text}")),
+        let mut data = json!({});
+        match describe(&reader, target, &mut data).await {
+            Ok(text) => {
+                env.console.out(&format!("{}{text}", if index == 0 { "" } else { "\n" }));
+                env.console.push_json("items", || data);
+            }
             Err(error) if error.is_connection() => return Err(error.into()),
             Err(error) => {
                 env.console.err(own_cause("get", target, &error).then("\n"));
@@ -74,11 +77,23 @@ impl Reader {
     }
 }
 
-async fn describe(reader: &Reader, target: &ResourceKey) -> Result<String, ClientError> {
+/// Returns the text. `data` gets the same for `--json`: the object, and the rows of its tables by their titles.
+async fn describe(reader: &Reader, target: &ResourceKey, data: &mut Value) -> Result<String, ClientError> {
     let object = reader.get(&object_path(target)).await?;
     let kind = target.kind;
     let has = |fields: &[&str]| fields.iter().all(|field| kind.has_field(field));
     let mut text = general(kind, &object);
+
+    data["object"] = object.clone();
+    let node = if kind == Kind::Node { target.name.clone() } else { object::text(&object, "/spec/node") };
+    if !node.is_empty() {
+        let report = reader.get(&object_path(&ResourceKey::global(Kind::NodeReport, node))).await;
+        data["report"] = report.unwrap_or_default()["status"].take();
+    }
+    let mut table = |title: &str, headings: &[&str], rows: Vec<Vec<String>>| {
+        data["tables"][title] = Table::new(headings, rows.clone()).data();
+        table(title, headings, rows)
+    };
 
     let is_staged_policy = kind.enforced_kind().is_some();
     if is_staged_policy {

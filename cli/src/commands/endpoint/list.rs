@@ -27,8 +27,9 @@ pub(super) struct Filter {
 }
 
 /// One endpoint, with the fields that the Python calicoctl shows.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub(super) struct Endpoint {
+    #[serde(skip)]
     pub(super) target: ResourceKey,
     pub(super) host: String,
     pub(super) orchestrator: String,

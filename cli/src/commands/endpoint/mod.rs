@@ -8,6 +8,8 @@ mod parse;
 mod profile;
 mod show;
 
+use serde_json::json;
+
 use crate::args::{ENDPOINT_USAGE, EndpointArgs};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
@@ -21,6 +23,7 @@ pub(crate) async fn run(args: &EndpointArgs, env: &mut Environment) -> Result<Ex
         Action::Show { filter, detailed } => {
             let client = env.client()?;
             let endpoints = list::list(&client, &filter).await?;
+            env.console.note_json(|| json!({"endpoints": endpoints}));
             let table = if detailed { show::detailed(&endpoints) } else { show::per_host(&endpoints) };
             env.console.out(&format!("{}\n", boxed_table::render(&table)));
             Ok(ExitStatus::Success)

@@ -186,6 +186,7 @@ async fn write(
 pub(super) async fn show(filter: &Filter, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
     let endpoints = list::list(&client, filter).await?;
+    env.console.note_json(|| serde_json::json!({"endpoints": endpoints}));
     let (text, status) = match endpoints.as_slice() {
         [endpoint] => (profile_table(&endpoint.profiles), ExitStatus::Success),
         _ => {

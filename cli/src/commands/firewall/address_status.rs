@@ -7,19 +7,17 @@ use appliance_analysis::blocked_address::MatchingBlock;
 use appliance_protocol::queries::exposure::{AddressStatus, ExposureFlags, ExposureRequest};
 use appliance_protocol::request::Request;
 use appliance_resources::Message;
-use appliance_resources::expiry::Time;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 
 use crate::client::Client;
 use crate::commands::stored;
-use crate::console::printout::{OutputFormat, Printout};
+use crate::console::printout::OutputFormat;
 use crate::environment::Environment;
 use crate::exit::CommandError;
-use crate::output::printable;
+use crate::facts::clock::Clock;
 use crate::response::decode;
 use crate::views::page::{INDENT, Page, Span};
 use crate::views::screen::{Mark, Screen, Tone};
-use crate::views::words::{ending, since};
 
 pub(super) async fn print(
     env: &mut Environment,
@@ -27,31 +25,19 @@ pub(super) async fn print(
     address: IpAddr,
     format: OutputFormat,
 ) -> Result<(), CommandError> {
-    let flags = ExposureFlags { view: env.console.will_show_view(format), ..ExposureFlags::default() };
+    let flags = ExposureFlags { view: true, ..ExposureFlags::default() };
     let request = ExposureRequest::of_address(address, flags);
     let response = stored::query(client, &request.with_json_response()).await?;
 
-    // A script gets the JSON even if this version cannot read it.
-    if format.is_data() {
-        env.console.print(Printout::in_format(format).data(|| response));
-        return Ok(());
-    }
-
-    let status: AddressStatus = decode(&response)?;
-    let printout = Printout::in_format(format)
-        .for_pipe(|| describe(&status))
-        .pipe_warnings(&status.remarks.obstacles)
-        .pipe_warnings(&status.remarks.block_gap)
-        .for_terminal(|screen| view(screen, &status, env.now.into()));
-    env.console.print(printout);
+    let (status, clock) = (decode(&response)?, env.clock());
+    env.console.print(format, || response, |screen| view(screen, &status, clock));
     Ok(())
 }
 
-/// The text for a terminal.
-fn view(screen: Screen, status: &AddressStatus, now: Time) -> Page {
+fn view(screen: Screen, status: &AddressStatus, clock: Clock) -> Page {
     let AddressStatus { verdict, notes, note_parts, remarks, .. } = status;
     let mut page = Page::new(screen);
-    let end = |end: &Option<String>| Some(ending(end.as_ref()?.parse().ok()?, now));
+    let end = |end: &Option<String>| Some(clock.ending(end.as_ref()?.parse().ok()?));
 
     let (mark, state) = match (verdict.blocked, remarks.obstacles.is_empty()) {
         (true, _) if remarks.block_gap.is_some() => {
@@ -73,7 +59,7 @@ fn view(screen: Screen, status: &AddressStatus, now: Time) -> Page {
                     "by {} in change {}, {}",
                     change.author,
                     change.revision,
-                    since(&change.time, now)
+                    clock.since(&change.time)
                 ));
                 if !change.reason.is_empty() {
                     details.push(format!("\"{}\"", change.reason));
@@ -83,10 +69,7 @@ fn view(screen: Screen, status: &AddressStatus, now: Time) -> Page {
         }
         page.paragraph(
             INDENT,
-            &[
-                Span::plain(what(block).for_people()),
-                Span::new(format!(" ({})", details.join(", ")), Tone::Faint),
-            ],
+            &[Span::plain(what(block)), Span::new(format!(" ({})", details.join(", ")), Tone::Faint)],
         );
     }
     for obstacle in &remarks.obstacles {
@@ -109,48 +92,13 @@ fn view(screen: Screen, status: &AddressStatus, now: Time) -> Page {
     page
 }
 
-/// The text for a pipe.
-fn describe(AddressStatus { verdict, notes, .. }: &AddressStatus) -> String {
-    let address = &verdict.address;
-    let mut lines = vec![if verdict.blocked {
-        format!("{address} is blocked {}.", until(verdict.expires.as_deref()))
-    } else {
-        format!("{address} is not blocked.")
-    }];
-    lines.extend(verdict.blocks.iter().map(cause));
-    lines.extend(notes.iter().cloned());
-    lines.iter().map(|line| format!("{}\n", printable(line))).collect()
-}
-
 /// Says where a block comes from, as in `192.0.2.0/24 is in the list spam`.
-fn what(MatchingBlock { net, list, owner, host, .. }: &MatchingBlock) -> Message {
+fn what(MatchingBlock { net, list, owner, host, .. }: &MatchingBlock) -> String {
     let place = host.as_ref().map(|host| format!(", only on {host}")).unwrap_or_default();
 
     match (list, owner) {
-        (Some(list), _) => format!("{net} is in the list {list}{place}").into(),
-        (None, Some(owner)) => Message::from(format!("{net} is "))
-            .either("banned", "blocked")
-            .then(format!(" by {owner}{place}")),
-        (None, None) => format!("{net} has a block{place}").into(),
+        (Some(list), _) => format!("{net} is in the list {list}{place}"),
+        (None, Some(owner)) => format!("{net} is blocked by {owner}{place}"),
+        (None, None) => format!("{net} has a block{place}"),
     }
-}
-
-/// The line for one block in a pipe, with its end and the change that has added it.
-fn cause(block: &MatchingBlock) -> String {
-    let MatchingBlock { expires, change, .. } = block;
-    let what = what(block);
-    let origin = match change {
-        Some(change) if change.reason.is_empty() => {
-            format!("revision {}, {}, {}", change.revision, change.author, change.time)
-        }
-        Some(change) => {
-            format!("revision {}, {}, {}: {}", change.revision, change.author, change.time, change.reason)
-        }
-        None => "on trial".to_owned(),
-    };
-    format!("  {what}, {} ({origin})", until(expires.as_deref()))
-}
-
-fn until(end: Option<&str>) -> String {
-    end.map_or_else(|| "without an end".to_owned(), |end| format!("until {end}"))
 }

@@ -2,42 +2,41 @@
 //! one client to one port. `drops` lists only the flows that are denied or would be denied.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use appliance_analysis::traffic::{Decision, Direction, Filter, Flow, HostTraffic, Key, Outcome};
+use appliance_analysis::traffic::{Decision, Direction, Filter, Flow, Key, Outcome};
 use appliance_protocol::queries::traffic::{TrafficRequest, TrafficStatus};
 use appliance_protocol::request::Request;
 use appliance_resources::yaml;
-use serde_json::json;
+use serde_json::{Value, json};
+use time::OffsetDateTime;
 
 use super::random_ports::{self, HostPort};
 use crate::args::port_filter::PortFilter;
 use crate::args::traffic::{FlowFlags, Verdict};
 use crate::client::Client;
 use crate::commands::stored;
-use crate::console::printout::{OutputFormat, Printout};
-use crate::duration::age;
+use crate::console::printout::OutputFormat;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
+use crate::facts::clock::Clock;
 use crate::fleet;
-use crate::output::table::{self, Table};
 use crate::output::{first_names, printable};
 use crate::response::decode;
 use crate::views::flows::{self as view, Wanted};
+use crate::views::page::Page;
 
-const HEADINGS: [&str; 9] = ["FROM", "TO", "PORT", "VERDICT", "COUNT", "FIRST", "LAST", "HOST", "RULE"];
+/// The number of rows without `--limit`, except in the plain style.
+const LIMIT: usize = 30;
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Upper limit for the flows that `--watch` requests and compares in each round.
-const WATCHED_MAX: usize = 2_000;
+/// Upper limit for the flows of one response. `--watch` requests and compares that many in each round.
+const FLOWS_MAX: usize = 2_000;
 
-/// A terminal requests this many flows more than it shows, because it hides those of blocked addresses, and merges neighbouring ports.
+/// The view requests this many flows more than it shows, because it hides those of blocked addresses, and merges neighbouring ports.
 const UNLISTED_MAX: usize = 500;
-
-/// Upper limit for each list below the table (suggested commands, totals, scanned ports), unless the output is wide.
-const LISTED_MAX: usize = 3;
 
 /// For each host and flow, its count and the age of its last packet.
 type Counts = BTreeMap<(String, Key, Decision), (u64, u32)>;
@@ -61,6 +60,10 @@ async fn run(
         Verdict::Deny => Outcome::Deny,
         Verdict::WouldDeny => Outcome::WouldDeny,
     };
+    let is_view = !env.console.prints_data(args.format.output);
+    let usual_limit = if is_view && env.console.screen().is_plain { FLOWS_MAX } else { LIMIT };
+    let limit = args.limit.map_or(usual_limit, usize::from);
+
     let mut filter = Filter {
         seconds: args.since.as_secs() as u32,
         verdicts: if args.verdict.is_empty() { usual } else { args.verdict.iter().map(outcome).collect() },
@@ -70,7 +73,7 @@ async fn run(
         ping: matches!(args.port, Some(PortFilter::Ping)),
         policy: args.policy.clone(),
         scans: args.scans,
-        limit: if args.watch { WATCHED_MAX } else { args.limit.into() },
+        limit: if args.watch { FLOWS_MAX } else { limit },
     };
 
     let mut wanted = Wanted {
@@ -79,9 +82,9 @@ async fn run(
         has_noise: args.all || filter.names_flows(),
         has_address: filter.address.is_some(),
         is_wide: args.format.output == OutputFormat::Wide,
-        rows_max: args.limit.into(),
+        rows_max: limit,
+        clock: env.clock(),
     };
-    let is_view = env.console.will_show_view(args.format.output);
     if is_view {
         filter.scans |= args.all;
         filter.limit += UNLISTED_MAX;
@@ -101,7 +104,7 @@ async fn run(
         return watch(args, env, &client, &request, &wanted).await;
     }
 
-    request.flags.advice = !args.format.output.is_data();
+    request.flags.advice = true;
     let answer = stored::query(&client, &request.with_json_response()).await?;
     let mut status: TrafficStatus = decode(&answer)?;
     let advised =
@@ -109,22 +112,21 @@ async fn run(
     let random =
         random_ports::warn(&mut env.console, &client, advised.filter_map(local_port).collect()).await;
 
-    // A rule for a random NFS port is bad advice, so a terminal omits it. A pipe keeps it, because its text must not change.
-    if is_view {
-        for flow in &mut status.traffic.flows {
-            if local_port(flow).is_some_and(|port| random.contains(&port)) {
-                flow.description.remedy = None;
-            }
+    // A rule for a random NFS port is bad advice.
+    for flow in &mut status.traffic.flows {
+        if local_port(flow).is_some_and(|port| random.contains(&port)) {
+            flow.description.advice = None;
         }
     }
 
-    let mut printout = Printout::in_format(args.format.output).data(|| answer);
-    if status.hosts > 0 {
-        printout = printout
-            .for_pipe(|| report(&status.traffic, wanted.is_wide, filter.names_flows()))
-            .for_terminal(|screen| view::render(screen, &status.traffic, &wanted));
-    }
-    env.console.print(printout);
+    env.console.print(
+        args.format.output,
+        || answer,
+        |screen| match status.hosts {
+            0 => Page::new(screen),
+            _ => view::render(screen, &status.traffic, &wanted),
+        },
+    );
 
     status.remarks.iter().for_each(|remark| env.console.warn(printable(remark)));
     warn_of_unknown(env, &status.unknown);
@@ -165,7 +167,9 @@ async fn watch(
 ) -> Result<ExitStatus, CommandError> {
     // The counts of the previous round. `None` in the first one.
     let mut previous: Option<Counts> = None;
-    let (mut widths, mut unknown) = (Vec::new(), BTreeMap::new());
+    let mut unknown = BTreeMap::new();
+    let format = if env.console.take_json_flag() { OutputFormat::Json } else { args.format.output };
+
     while !env.console.is_closed() {
         let status = stored::query(client, request).await?;
         let mut current = Counts::new();
@@ -177,7 +181,7 @@ async fn watch(
                 |(count, age): &(u64, u32)| flow.count > *count || flow.last_seconds_ago + 1 < *age;
             let is_changed = match &previous {
                 Some(previous) => previous.get(&id).is_none_or(has_new_packets),
-                None => changed.len() < args.limit.into(),
+                None => changed.len() < wanted.rows_max,
             };
             current.insert(id, (flow.count, flow.last_seconds_ago));
             if is_changed {
@@ -186,18 +190,17 @@ async fn watch(
         }
         previous = Some(current);
 
-        let text = || match args.format.output {
-            OutputFormat::Json => changed.iter().map(|flow| format!("{}\n", json!(flow))).collect(),
-            OutputFormat::Yaml => {
-                changed.iter().map(|flow| format!("---\n{}", yaml::write(&json!(flow)))).collect()
-            }
-            _ => next_rows(&changed, &mut widths),
+        let documents = |document: fn(Value) -> String| {
+            String::from_iter(changed.iter().map(|flow| document(json!(flow))))
         };
-        let printout = Printout::default()
-            .for_pipe(text)
-            .for_terminal(|screen| view::lines(screen, &changed, wanted))
-            .without_view_if(args.format.output.is_data());
-        env.console.print(printout);
+        match format {
+            OutputFormat::Json => env.console.out(&documents(|flow| format!("{flow}\n"))),
+            OutputFormat::Yaml => env.console.out(&documents(|flow| format!("---\n{}", yaml::write(&flow)))),
+            _ => {
+                let clock = Clock { now: OffsetDateTime::now_utc().into(), ..wanted.clock };
+                env.console.show(view::lines(env.console.screen(), &changed, wanted, clock));
+            }
+        }
 
         if unknown != status.unknown {
             warn_of_unknown(env, &status.unknown);
@@ -207,121 +210,4 @@ async fn watch(
         tokio::time::sleep(WATCH_INTERVAL).await;
     }
     Ok(ExitStatus::Success)
-}
-
-/// The next part of the table of a watch. `widths` is empty before the first part, which has the headings.
-fn next_rows(flows: &[Flow], widths: &mut Vec<usize>) -> String {
-    let is_wide = true;
-    let rows = Vec::from_iter(flows.iter().map(|flow| row(flow, is_wide)));
-
-    if widths.is_empty() {
-        let table = Table::new(&HEADINGS, rows);
-        *widths = table.widths();
-        return table.render_without_end(widths);
-    }
-
-    rows.iter().for_each(|row| table::widen(widths, row));
-    rows.iter().map(|row| table::line(row, widths)).collect()
-}
-
-/// The text for a pipe. It advises a rule for a broadcast only if the filter `names_flows`.
-fn report(traffic: &HostTraffic, is_wide: bool, names_flows: bool) -> String {
-    let (listed_max, time) = (if is_wide { usize::MAX } else { LISTED_MAX }, age(traffic.seconds.max(1)));
-    let mut text = match traffic.flows.is_empty() {
-        true if traffic.scans.count == 0 => format!("No such flow in the last {time}.\n"),
-        true => String::new(),
-        false => {
-            Table::new(&HEADINGS, traffic.flows.iter().map(|flow| row(flow, is_wide)).collect()).render()
-        }
-    };
-
-    let mut lines = Vec::new();
-    if traffic.more_flows > 0 {
-        lines.push(format!("There are {} more flows; use a filter or --limit.", traffic.more_flows));
-    }
-    if traffic.scans.count > 0 {
-        let mut ports: Vec<(&String, &u64)> = traffic.scans.ports.iter().collect();
-        ports.sort_unstable_by(|one, other| other.1.cmp(one.1));
-        let ports: Vec<&str> = ports.iter().take(listed_max).map(|(port, _)| port.as_str()).collect();
-        let (count, addresses) = (traffic.scans.count, traffic.scans.addresses);
-        lines.push(format!(
-            "Scans: {count} samples from {addresses} address{}, mostly to {}. --scans lists them.",
-            if addresses == 1 { "" } else { "es" },
-            ports.join(", ")
-        ));
-    }
-
-    if traffic.denied > 0 {
-        lines.push(format!(
-            "Denied in the last {time}: exactly {} packets, of which {} were sampled for COUNT.",
-            traffic.denied, traffic.sampled
-        ));
-        lines.extend(
-            traffic
-                .totals
-                .iter()
-                .take(listed_max)
-                .map(|total| format!("  {} by {}", total.packets, total.decision)),
-        );
-    }
-    if traffic.omitted > 0 {
-        lines.push(format!(
-            "{} connections and samples are missing: there were too many for the memory.",
-            traffic.omitted
-        ));
-    }
-
-    // Suggest the commands that would admit the flows, each command only once.
-    let mut known = BTreeSet::new();
-    let remedies = traffic
-        .flows
-        .iter()
-        .filter(|flow| names_flows || !flow.is_broadcast)
-        .map(|flow| flow.description.remedies())
-        .map(|commands| Vec::from_iter(commands.into_iter().filter(|command| known.insert(command.clone()))))
-        .filter(|commands| !commands.is_empty());
-    let remedies: Vec<String> =
-        remedies.take(listed_max).flatten().map(|remedy| format!("  {remedy}")).collect();
-    if !remedies.is_empty() {
-        lines.push("To admit a flow:".to_owned());
-    }
-    text.extend(lines.iter().chain(&remedies).map(|line| printable(line) + "\n"));
-    text
-}
-
-fn row(flow: &Flow, is_wide: bool) -> Vec<String> {
-    let description = &flow.description;
-    let end = |address: IpAddr, name: &Option<String>| match name {
-        None => address.to_string(),
-        Some(name) if *name == flow.host && !is_wide => name.clone(),
-        Some(name) => format!("{name} ({address})"),
-    };
-    let time = |exact: &Option<String>, seconds: u32| {
-        if is_wide { exact.clone().unwrap_or_default() } else { format!("{} ago", age(seconds)) }
-    };
-
-    let service = description.service.as_ref().map(|name| format!(" ({name})"));
-    let verdict = match flow.decision.verdict {
-        Outcome::Allow if flow.answered + flow.open == 0 => "allow, no answer",
-        Outcome::Allow => "allow",
-        Outcome::Deny => "deny",
-        Outcome::WouldDeny => "would deny",
-    };
-    let open = (flow.open > 0).then(|| format!(" ({} open)", flow.open));
-    let remark = match flow.answered_seconds_ago.filter(|_| flow.decision.verdict == Outcome::Deny) {
-        _ if flow.allowed_now => " (allowed now)".to_owned(),
-        Some(seconds) => format!(" (it worked {} ago)", age(seconds)),
-        None => String::new(),
-    };
-    vec![
-        end(flow.key.source, &description.source_name),
-        end(flow.key.destination, &description.destination_name),
-        flow.key.service() + &service.unwrap_or_default(),
-        verdict.to_owned(),
-        flow.count.to_string() + &open.unwrap_or_default(),
-        time(&description.first, flow.first_seconds_ago),
-        time(&description.last, flow.last_seconds_ago),
-        flow.host.clone(),
-        printable(&flow.decision.to_string()) + &remark,
-    ]
 }

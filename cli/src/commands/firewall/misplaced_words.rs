@@ -9,7 +9,7 @@ use crate::services::Services;
 use crate::usage::blanks::Correction;
 use crate::{fleet, usage};
 
-/// Improves the error `why` about the arguments `ports`. The result of `--json` keeps the released text.
+/// Improves the error `why` about the arguments `ports`.
 pub(super) async fn explain(
     env: &mut Environment,
     services: &Services,
@@ -21,10 +21,7 @@ pub(super) async fn explain(
         found => found,
     };
 
-    match better {
-        Some(text) => Message::default().either(why.to_string(), text),
-        None => why,
-    }
+    better.map_or(why, Message::from)
 }
 
 /// Warns if a word counts as a port although it is also the name of a host, like `mysql` in `deny 80 --except web1 mysql`. Such a command

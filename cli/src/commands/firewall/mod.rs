@@ -1,8 +1,7 @@
 //! The everyday firewall commands, which need no YAML manifest.
 //!
 //! [`protect`], [`rule`], [`nat`] and [`block`] turn their arguments into a *Command*: an API request (`CommandSpec`) that says what the
-//! user has typed, such as `allow 443/tcp`. [`send`] sends it, and the node's planner turns it into objects and stores them. For a node
-//! that is too old for Commands, [`released`] runs the same planner here, on a [`remote_source`].
+//! user has typed, such as `allow 443/tcp`. [`send`] sends it, and the node's planner turns it into objects and stores them.
 //!
 //! [`status`] shows the open ports of a host, and [`report`] those of all hosts for an audit. [`list`] reads lists of addresses, and
 //! [`import`] another firewall. [`rules_file`] has `export` and `sync`. [`services`] lists the names of ports.
@@ -25,7 +24,6 @@ mod profile_rules;
 pub(crate) mod protect;
 mod queue;
 mod random_ports;
-mod released;
 pub(crate) mod remote_source;
 pub(crate) mod report;
 pub(crate) mod rule;

@@ -51,7 +51,7 @@ pub(super) async fn ask_and_run(
 fn has_terminal(env: &Environment) -> bool {
     env.interactive
         && env.console.terminal
-        && env.console.screen().is_some()
+        && !env.console.screen().is_plain
         && io::stderr().is_terminal()
         && tcgetpgrp(io::stdin()) == Ok(getpgrp())
 }

@@ -5,33 +5,23 @@ use appliance_protocol::queries::exposure::ExposureRequest;
 use appliance_resources::packet::{ECHO_REQUEST, ICMP, TCP, UDP};
 use serde_json::{Value, json};
 
-use super::exposure::{Extra, ask_with, remarks};
+use super::exposure::ask_with_tables;
 use crate::args::firewall::Status;
 use crate::args::port_filter::PortFilter;
 use crate::client::Client;
-use crate::console::printout::{OutputFormat, Printout};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
+use crate::facts::detail::Detail;
 use crate::facts::host;
 use crate::facts::port_rows::{self, PortRow};
-use crate::views::screen::Screen;
 use crate::{fleet, views};
 
-const TOO_OLD: &str = "this node is too old to show one port; upgrade it, or leave out the port";
-
 /// Divides the arguments into those for hosts, and the port. A host keeps its name, even if that is `redis` or `80`.
-///
-/// A script can test with `status redis` whether that host exists, so only a terminal takes the name of a service without `--port`.
 pub(super) async fn split_words(
-    env: &Environment,
     client: &Client,
     args: &Status,
 ) -> Result<(Vec<String>, Option<PortFilter>), CommandError> {
-    let takes_names = env.console.screen().is_some();
-    let as_port = |word: &str| {
-        let is_number = word.starts_with(|letter: char| letter.is_ascii_digit());
-        if is_number || takes_names { PortFilter::parse(word).ok() } else { None }
-    };
+    let as_port = |word: &str| PortFilter::parse(word).ok();
 
     let can_be_port = args.hosts.iter().any(|word| as_port(word).is_some());
     let members = if can_be_port { fleet::members(client).await } else { Vec::new() };
@@ -68,32 +58,23 @@ pub(super) async fn print(
     }
 
     let request = ExposureRequest { all: args.all, port: port.number(), ..ExposureRequest::of_hosts(hosts) };
-    let response = ask_with(client, request, Extra::Tables).await;
-    if client.has_version_below([0, 6]) {
-        return Err(TOO_OLD.into());
-    }
-    let mut status = response?;
+    let mut status = ask_with_tables(client, request).await?;
     for host in &mut status.hosts {
         host.remarks.retain(|remark| is_wanted(remark, port, is_for_one_host));
     }
 
-    let is_wide = args.format.output != OutputFormat::Table;
-    let hosts = Vec::from_iter(status.hosts.iter().map(|host| (host, rows(host, port, is_wide))));
+    let format = args.format.output;
+    let detail = env.console.screen().detail(format.is_wide() || env.console.prints_data(format));
+    let hosts = Vec::from_iter(status.hosts.iter().map(|host| (host, rows(host, port, detail))));
 
     let items = hosts.iter().flat_map(|(host, rows)| rows.iter().map(|row| as_data(host, row)));
     let trial = status.trial.as_ref().map(|trial| &trial.name);
-    let table = |screen| views::port_status::render(screen, &status, &hosts, env.now.into());
-
-    let printout = Printout::in_format(args.format.output)
-        .data(|| json!({"items": Vec::from_iter(items), "trial": trial}))
-        .for_pipe(|| table(Screen::PLAIN).finish())
-        .pipe_warnings(remarks(&status.hosts))
-        .for_terminal(|screen| {
-            let mut page = table(screen);
-            status.hosts.iter().for_each(|host| views::status::remarks(&mut page, host));
-            page
-        });
-    env.console.print(printout);
+    let clock = env.clock();
+    env.console.print(
+        format,
+        || json!({"items": Vec::from_iter(items), "trial": trial, "blocks": status.blocks}),
+        |screen| views::port_status::render(screen, &status, &hosts, clock),
+    );
     Ok(ExitStatus::Success)
 }
 
@@ -112,8 +93,8 @@ fn is_wanted(remark: &PortRemark, port: PortFilter, is_for_one_host: bool) -> bo
 
 /// The rows of one host. A bare number stands for TCP and UDP, but the row for UDP is left out if it is closed and no program listens
 /// there.
-fn rows(host: &HostExposure, port: PortFilter, is_wide: bool) -> Vec<PortRow<'_>> {
-    let rows_of = |protocol, number| port_rows::of_port(host, protocol, number, is_wide);
+fn rows(host: &HostExposure, port: PortFilter, detail: Detail) -> Vec<PortRow<'_>> {
+    let rows_of = |protocol, number| port_rows::of_port(host, protocol, number, detail);
 
     match port {
         PortFilter::Ping => rows_of(ICMP, ECHO_REQUEST.into()),
@@ -126,8 +107,8 @@ fn rows(host: &HostExposure, port: PortFilter, is_wide: bool) -> Vec<PortRow<'_>
     }
 }
 
-/// One row for `-o json` and `-o yaml`.
-fn as_data(host: &HostExposure, row: &PortRow<'_>) -> Value {
+/// One row as data.
+pub(super) fn as_data(host: &HostExposure, row: &PortRow<'_>) -> Value {
     let reasons = Vec::from_iter(row.reasons.iter().map(|reason| &reason.text));
 
     // Each of these can make the row wrong.

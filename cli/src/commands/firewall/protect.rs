@@ -4,9 +4,10 @@
 
 use appliance_protocol::queries::exposure::{ExposureRequest, ExposureStatus};
 use appliance_protocol::queries::impact::ImpactRequest;
+use appliance_resources::Kind;
 use appliance_resources::command::{CommandSpec, CommandStatus, ProtectSpec, UnprotectSpec};
 use appliance_resources::compact::CollectMap;
-use appliance_resources::{Kind, Message};
+use serde_json::json;
 
 use super::post::is_import;
 use super::send::{self, PendingCommand, if_given};
@@ -14,11 +15,9 @@ use super::{exposure, rule};
 use crate::args::firewall::{ChangeFlags, Protect, Unprotect};
 use crate::args::protect_options::ProtectOptions;
 use crate::client::Client;
-use crate::console::printout::{OutputFormat, Printout};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-use crate::facts::preview::{Keep, notes};
-use crate::output::preview;
+use crate::facts::preview::notes;
 use crate::services::{Resolved, Services, nfs};
 use crate::views::plan::PlanView;
 use crate::write::change::{self, impact_request};
@@ -137,51 +136,41 @@ pub(super) async fn show_preview(
     let prints_objects = change.objects().is_some();
     let ExposureStatus { hosts, kubernetes_advice, .. } =
         after_change(&command.client, hosts, planned).await?;
-    let plan = if prints_objects { None } else { command.plan(env, change.is_wide()).await };
+    let plan = command.plan(env, change.is_wide()).await;
     let asks = planned.changed == Some(true) && !has_agreed && !change.is_dry_run();
     if asks {
         send::warn(env, planned);
     }
 
-    // Show the change: as text beside the objects of `-o`, as a plan, or as text instead of a plan.
-    let keep = if env.has_allow_flag { Keep::ByFlag } else { Keep::ByRule };
-    let text = |words| String::from_iter(hosts.iter().map(|host| preview::render(host, keep, words)));
+    // Show the change. With `-o`, standard output has only the objects.
     let view = PlanView { hosts: &hosts, ..PlanView::default() };
-    let unshown_advice = if plan.is_some() { Vec::new() } else { kubernetes_advice };
-    match plan {
-        _ if prints_objects => env.console.err(text(Message::for_people)),
+    match &plan {
+        Some(plan) if prints_objects => env.console.show_aside(|screen| plan.render(screen, view)),
         Some(shown) => {
             if is_import(&command.spec) && !shown.plan.is_empty() {
                 env.console.say("The column NOW leaves out the rules of the other firewall.\n");
             }
             shown.show_as_paragraph(env, view);
         }
-        None => {
-            // An older node sends no plan, so a person gets the text of a pipe, but with the better words.
-            let is_for_person = env.console.will_show_view(OutputFormat::Table);
-            let words = if is_for_person { Message::for_people } else { Message::to_string };
-
-            let printout = Printout::default()
-                .for_pipe(|| text(words))
-                .for_terminal(|screen| view.without_plan(screen))
-                .without_view_if(planned.changed != Some(false));
-            env.console.print(printout);
-        }
+        None if prints_objects => env.console.show_aside(|screen| view.without_plan(screen)),
+        None => env.console.show(view.without_plan(env.console.screen())),
     }
 
     // Record the notes about each host, and print the warnings.
+    let mut lines = Vec::new();
     for (names, facts) in notes(&hosts) {
-        for fact in facts {
-            let line = format!("{} ({names}): {}", fact.kind.title(), fact.text.for_people());
-            env.console.outcome().note_preview(&line);
-        }
+        lines.extend(facts.iter().map(|fact| format!("{} ({names}): {}", fact.kind.title(), fact.text)));
     }
+    env.console.outcome().note_preview(&lines.join("\n"));
+    env.console.note_json(|| json!({"notes": lines}));
+
     for warning in hosts.iter().filter_map(|host| nfs::warning(host, |service| !service.closes_on.is_empty()))
     {
         env.console.warn(&warning);
     }
-    for advice in unshown_advice {
-        env.console.warn(&advice);
+    // The plan has this advice too, but a program that reads `--json` may show only the warnings.
+    if plan.is_none() || env.console.is_json() {
+        kubernetes_advice.iter().for_each(|advice| env.console.warn(advice));
     }
 
     if !asks {
@@ -204,13 +193,8 @@ async fn after_change(
     planned: &CommandStatus,
 ) -> Result<ExposureStatus, CommandError> {
     let ImpactRequest { objects, delete, .. } = impact_request(change::of_status(planned));
-    let mut request = ExposureRequest { objects, ..ExposureRequest::of_hosts(hosts) };
 
-    // An older node refuses this field.
-    if !client.has_older_node() {
-        request.delete = delete;
-    }
-    exposure::ask(client, request).await
+    exposure::ask(client, ExposureRequest { objects, delete, ..ExposureRequest::of_hosts(hosts) }).await
 }
 
 /// Reads the answer to a question that the caller has printed. Fails unless it is yes.

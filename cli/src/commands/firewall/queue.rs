@@ -4,6 +4,7 @@
 use appliance_planner::request::{Defaults, Request};
 use appliance_planner::source::PlanError;
 use appliance_resources::command::{BlockSpec, CommandSpec};
+use serde_json::json;
 
 use super::send::PendingCommand;
 use crate::args::firewall::ChangeFlags;
@@ -37,6 +38,7 @@ pub(super) async fn add(
             .map_err(|error| format!("cannot queue the command in {}: {error}", path.display()))?;
     }
     env.console.out("Queued\n");
+    env.console.note_json(|| json!({"queued": true}));
     Ok(ExitStatus::Success)
 }
 

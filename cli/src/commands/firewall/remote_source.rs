@@ -1,5 +1,5 @@
-//! Lets the planner, which turns commands into objects, run in `ctl` and read the stored objects through the API. `suggest`, the web page
-//! and the fallback for older nodes use this.
+//! Lets the planner, which turns commands into objects, run in `ctl` and read the stored objects through the API. `suggest` and the web
+//! page use this.
 //!
 //! The planner is synchronous, and cannot wait for a request. So a read that is not cached yet returns nothing and is noted. `calculate`
 //! then fetches the noted reads and runs the planner again, until no read is missing.
@@ -126,7 +126,7 @@ impl Source for RemoteSource {
         Ok(None)
     }
 
-    /// Returns nothing, because an older node does not tell these addresses. It refuses a list that contains one.
+    /// Returns nothing, because only the planning of lists needs these addresses, and the node does that.
     fn member_addresses(&self) -> Result<Vec<IpAddr>, PlanError> {
         Ok(Vec::new())
     }

@@ -1,5 +1,5 @@
 //! `report`: lists the open ports of all hosts or of the named ones, for an audit, as a table, CSV or JSON.
-//! `facts::port_rows` builds the rows for people, and `facts::report` those for scripts.
+//! `facts::port_rows` builds the rows of the table, and `facts::report` those of the data.
 
 use std::collections::BTreeSet;
 
@@ -8,17 +8,21 @@ use appliance_protocol::queries::exposure::{ExposureFlags, ExposureRequest};
 use appliance_resources::Message;
 use serde_json::json;
 
-use super::exposure::{self, Extra};
+use super::exposure;
 use crate::args::rules_file::{Report, ReportFormat};
 use crate::client::Client;
-use crate::console::printout::{OutputFormat, Printout};
+use crate::console::printout::OutputFormat;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-use crate::output::report;
+use crate::facts::report::Row;
+use crate::output::csv;
 use crate::{facts, fleet, views};
 
 /// Upper limit for the hosts of one request, because the node holds the answers of all of them in memory.
 const HOSTS_AT_ONCE_MAX: usize = 500;
+
+const CSV_HEADINGS: [&str; 10] =
+    ["host", "port", "source", "comment", "person", "date", "last use", "reason", "author", "rule"];
 
 pub(crate) async fn run(args: &Report, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
@@ -30,12 +34,11 @@ pub(crate) async fn run(args: &Report, env: &mut Environment) -> Result<ExitStat
     }
 
     let format = if args.output == ReportFormat::Json { OutputFormat::Json } else { OutputFormat::Table };
-    let is_view = args.output == ReportFormat::Table && env.console.will_show_view(format);
-    let extra = if is_view { Extra::Tables } else { Extra::Words };
+    let is_view = args.output == ReportFormat::Table && !env.console.is_json();
 
     let mut viewed = Vec::new();
     let mut rows = Vec::new();
-    let mut audit = Audit::new(all.hosts.iter().map(|host| host.name.clone()).collect(), extra);
+    let mut audit = Audit::new(all.hosts.iter().map(|host| host.name.clone()).collect(), is_view);
     let activity = client.progress().begin("");
     while !audit.remaining.is_empty() {
         let done = all.hosts.len() - audit.remaining.len();
@@ -51,18 +54,19 @@ pub(crate) async fn run(args: &Report, env: &mut Environment) -> Result<ExitStat
     }
     drop(activity);
 
-    // An older node sends no tables, so a terminal gets the text of a pipe.
-    let has_view = is_view && viewed.iter().all(|host| host.access.is_some());
-
-    let printout = Printout::in_format(format)
-        .data(|| json!({"revision": all.revision, "ports": rows}))
-        .for_pipe(
-            || if args.output == ReportFormat::Csv { report::as_csv(&rows) } else { report::table(&rows) },
-        )
-        .for_terminal(|screen| views::report::render(screen, &viewed, env.now.into()))
-        .without_view_if(!has_view);
-    env.console.print(printout);
+    if args.output == ReportFormat::Csv && !env.console.is_json() {
+        env.console.out(&csv::render(&CSV_HEADINGS, rows.iter().map(fields)));
+    } else {
+        let clock = env.clock();
+        let data = || json!({"revision": all.revision, "ports": rows});
+        env.console.print(format, data, |screen| views::report::render(screen, &viewed, clock));
+    }
     Ok(ExitStatus::Success)
+}
+
+fn fields(row: &Row) -> Vec<&str> {
+    let Row { host, port, source, comment, person, date, last_use, reason, author, rule, .. } = row;
+    [host, port, source, comment, person, date, last_use, reason, author, rule].map(String::as_str).into()
 }
 
 /// Fetches the rules of many hosts. Each request makes the node ask all hosts and read all members, so it names as many hosts as possible.
@@ -70,28 +74,24 @@ struct Audit {
     remaining: BTreeSet<String>,
     /// How many hosts the next request names.
     at_once: usize,
-    /// Whether the node describes only one host fully, as 0.6.0 does.
-    is_old_node: bool,
-    extra: Extra,
+    /// Whether each host needs the table of who can reach which port.
+    has_tables: bool,
 }
 
 impl Audit {
-    fn new(hosts: BTreeSet<String>, extra: Extra) -> Audit {
-        Audit { at_once: hosts.len(), remaining: hosts, is_old_node: false, extra }
+    fn new(hosts: BTreeSet<String>, has_tables: bool) -> Audit {
+        Audit { at_once: hosts.len(), remaining: hosts, has_tables }
     }
 
     /// Sends one request, and returns the hosts that the response describes fully.
     async fn next_hosts(&mut self, client: &Client) -> Result<Vec<HostExposure>, CommandError> {
-        let count = if self.is_old_node { 1 } else { self.at_once.min(HOSTS_AT_ONCE_MAX) };
+        let count = self.at_once.min(HOSTS_AT_ONCE_MAX);
         let hosts = BTreeSet::from_iter(self.remaining.iter().take(count).cloned());
-        let flags = ExposureFlags { full: hosts.len() > 1, ..ExposureFlags::default() };
+        let flags =
+            ExposureFlags { full: hosts.len() > 1, access: self.has_tables, ..ExposureFlags::default() };
 
         let request = ExposureRequest { hosts, audit: true, flags, ..ExposureRequest::default() };
-        let status = exposure::ask_with(client, request, self.extra).await?;
-        if flags.full && !status.is_full {
-            self.is_old_node = true;
-            return Ok(Vec::new());
-        }
+        let status = exposure::ask(client, request).await?;
 
         // Each response has the first host, so the loop of the caller ends.
         self.remaining.pop_first();

@@ -16,11 +16,11 @@ use crate::client::route::{DryRunOnly, Permit};
 use crate::commands::trial::automatic::{self, DURATION};
 use crate::commands::trial::start::{self, Started};
 use crate::console::outcome::WayBack;
-use crate::console::printout::{OutputFormat, Printout};
 use crate::enforcement::{tick, wait};
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
+use crate::facts::clock::Clock;
 use crate::facts::consequences;
 use crate::facts::lagging::{Intent, NotInForce};
 use crate::views::change::Made;
@@ -98,9 +98,7 @@ impl PendingCommand {
         };
 
         self.spec.show_objects |= flags.impact;
-        if flags.impact {
-            env.console.expect_plan();
-        }
+        env.console.omits_plan_warnings |= flags.impact;
         let status = self.write(env, &checked).await?;
         self.report(env, flags, &status).await?;
         if flags.impact {
@@ -128,15 +126,9 @@ impl PendingCommand {
         let has_written = status.changed == Some(true) || self.client.has_lost_response();
         let revision = if has_written { status.revision } else { 0 };
         let waiting = WriteFlags { wait: flags.wait, timeout: flags.timeout, ..WriteFlags::default() };
-        let enforced = wait::until_enforced(&self.client, &waiting, revision, &[]);
 
-        // A pipe gets the result at once, since it only says that the change is stored. A terminal waits for the hosts first, because its
-        // tick says that the change is in force.
-        if !env.console.will_show_view(OutputFormat::Table) {
-            print(env, flags, status);
-            return enforced.await;
-        }
-        let result = enforced.await;
+        // Wait for the hosts first, because the tick of the result says that the change is in force.
+        let result = wait::until_enforced(&self.client, &waiting, revision, &[]).await;
         print(env, flags, status);
         result
     }
@@ -151,25 +143,21 @@ impl PendingCommand {
         if self.spec.local {
             return Err("--impact is not for a command with --local".into());
         }
-        if !self.has_plan {
+        // The JSON of `--impact` has more than the plan.
+        if !self.has_plan || env.console.is_json() {
             self.plan_request(change::of_status(status), is_wide).print_impact(env, &self.client).await?;
         }
         Ok(())
     }
 
-    /// The plan for a terminal. `None` in a pipe, if nothing changes, or if the node sends no plan. An error of the dry run is left to the
-    /// write.
+    /// The plan. `None` if nothing changes, or after a warning that it is not known. An error of the dry run is left to the write.
     pub(crate) async fn plan(&mut self, env: &mut Environment, is_wide: bool) -> Option<Planned> {
-        if !env.console.will_show_view(OutputFormat::Table) {
-            return None;
-        }
-
         let changes = self.changes().await.ok()?;
         if changes.is_empty() {
             return None;
         }
 
-        let planned = self.plan_request(changes, is_wide).for_terminal(env, &self.client).await;
+        let planned = self.plan_request(changes, is_wide).for_view(env, &self.client).await;
         self.has_plan = planned.is_some();
         planned
     }
@@ -178,7 +166,7 @@ impl PendingCommand {
     pub(super) async fn warn_of_lost_access(&mut self, env: &mut Environment) {
         let Ok(changes) = self.changes().await else { return };
 
-        if let Ok(Some(planned)) = PlanRequest::of(changes).fetch(&self.client).await
+        if let Ok(planned) = PlanRequest::of(changes).fetch(&self.client).await
             && planned.plan.takes_access()
         {
             env.console.warn_of(&consequences::warnings(&planned.plan));
@@ -202,21 +190,6 @@ impl PendingCommand {
             }
         };
         Ok(self.preview.insert(status))
-    }
-
-    /// The result of a dry run. It has the objects only if `flags` or a later step need them, because they can be tens of megabytes.
-    pub(super) async fn lean_preview(
-        &mut self,
-        env: &Environment,
-        flags: &ChangeFlags,
-    ) -> Result<CommandStatus, ClientError> {
-        let are_shown =
-            flags.objects().is_some() || flags.impact || env.console.will_show_view(OutputFormat::Table);
-        if are_shown || self.client.knows_ssh() || flags.trial.confirm.is_some() {
-            return self.preview().await.cloned();
-        }
-
-        post(&self.client, &self.spec, &DryRunOnly).await
     }
 
     /// Notes that a person has answered the question about this dry run with yes. Without that, the node refuses to cut off a router.
@@ -282,13 +255,12 @@ impl PendingCommand {
                 trial::OBJECTS_MAX
             ));
         }
-        Ok(self.without_listed_rules(env, status))
+        Ok(self.without_listed_rules(status))
     }
 
-    /// On a terminal, summarises the rules of an import, which the preview has listed already. A pipe keeps the result of each rule for
-    /// scripts.
-    fn without_listed_rules(&self, env: &Environment, mut status: CommandStatus) -> CommandStatus {
-        if is_import(&self.spec) && env.console.will_show_view(OutputFormat::Table) {
+    /// Summarises the rules of an import, which the preview has listed already.
+    fn without_listed_rules(&self, mut status: CommandStatus) -> CommandStatus {
+        if is_import(&self.spec) {
             views::change::summarise_imported_rules(&mut status);
         }
         status
@@ -358,19 +330,13 @@ impl PendingCommand {
         self.client.outcome().of_command(&status);
         warn(env, &status);
 
-        let status = self.without_listed_rules(env, status);
+        let status = self.without_listed_rules(status);
         let Some(name) = status.trial.clone() else {
             tick::check_command(&self.client).await;
             report(env, &status);
             return check_unblocked(&status).map(|()| ExitStatus::Success);
         };
-        let started = Started {
-            name,
-            revision: status.revision,
-            duration,
-            objects: status.written.len() + status.deleted.len(),
-            named: self.spec.named(),
-        };
+        let started = Started { name, revision: status.revision, duration, named: self.spec.named() };
         let exit =
             Box::pin(start::follow(env, &self.client, flags, &started, &risk, |env| report(env, &status)))
                 .await?;
@@ -390,7 +356,7 @@ fn refusal_of_trial(error: ClientError, has_unasked_trial: bool) -> CommandError
         return error;
     }
 
-    error.then(Message::default().either("", ". Or check the change with --dry-run, and add --now"))
+    error.then(". Or check the change with --dry-run, and add --now")
 }
 
 /// Prints the warnings that are not printed yet.
@@ -417,19 +383,16 @@ pub(super) fn print(env: &mut Environment, flags: &ChangeFlags, status: &Command
         (None, false) => Made::Stored,
     };
     if flags.impact {
-        env.console.outcome().note_preview(&views::change::preview(status, env.now.into()).join("\n"));
+        env.console
+            .outcome()
+            .note_preview(&views::change::preview(status, Clock::relative(env.now)).join("\n"));
     }
 
-    let text: String = status.messages.iter().map(|line| format!("{line}{}\n", made.suffix())).collect();
-    let Some(format) = flags.objects() else {
-        let outcome = env.console.outcome();
-        let view =
-            |screen| views::change::results(screen, status, made, outcome.take_missing(), env.now.into());
+    let (missing, clock) = (env.console.outcome().take_missing(), env.clock());
+    let view = |screen| views::change::results(screen, status, made, missing, clock);
+    let Some(format) = flags.objects() else { return env.console.show(view(env.console.screen())) };
 
-        return env.console.print(Printout::default().for_pipe(|| text).for_terminal(view));
-    };
-
-    env.console.err(&text);
+    env.console.show_aside(view);
     env.console.out(&match format {
         ObjectFormat::Yaml => status.objects.iter().map(yaml::write).collect::<Vec<_>>().join("---\n"),
         ObjectFormat::Json => output::json::render(&json!(status.objects)),

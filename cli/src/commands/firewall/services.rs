@@ -5,11 +5,8 @@ use appliance_resources::Message;
 use serde_json::json;
 
 use crate::args::firewall::ListServices;
-use crate::console::printout::Printout;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-use crate::output::printable;
-use crate::output::table::Table;
 use crate::services::{self, Services};
 use crate::views::page::{INDENT, Page};
 use crate::views::screen::{Screen, Tone};
@@ -50,22 +47,12 @@ pub(crate) fn run(args: &ListServices, env: &mut Environment) -> Result<ExitStat
     }
 
     let format = args.format.output;
-    let printout = Printout::in_format(format)
-        .data(|| json!({"services": Vec::from_iter(rows.iter().map(Row::data))}))
-        .for_pipe(|| table(&rows))
-        .for_terminal(|screen| view(screen, &rows, !is_list || format.is_wide()));
-    env.console.print(printout);
+    env.console.print(
+        format,
+        || json!({"services": Vec::from_iter(rows.iter().map(Row::data))}),
+        |screen| view(screen, &rows, !is_list || format.is_wide()),
+    );
     Ok(ExitStatus::Success)
-}
-
-fn table(rows: &[Row<'_>]) -> String {
-    let cells = |row: &Row<'_>| {
-        [row.name, &row.port_list(), &row.source, &row.notes.join(". ")].map(printable).into()
-    };
-    let table = Table::new(&["NAME", "PORTS", "SOURCE", "NOTES"], rows.iter().map(cells).collect());
-
-    // The notes are long, and the table would pad each line to their width.
-    table.render().lines().map(|line| format!("{}\n", line.trim_end())).collect()
 }
 
 impl Row<'_> {
@@ -79,7 +66,7 @@ impl Row<'_> {
     }
 }
 
-/// The table for a terminal. Without `has_details`, it has no sources, and only marks the names that have notes.
+/// The table. Without `has_details`, it has no sources, and only marks the names that have notes.
 fn view(screen: Screen, rows: &[Row<'_>], has_details: bool) -> Page {
     let mut page = Page::new(screen);
     let mut cells = Vec::new();

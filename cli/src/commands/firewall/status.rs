@@ -1,25 +1,28 @@
 //! `status`: shows the listening ports of one host and who can reach them, or a summary of several hosts. `port_status` handles
-//! `status PORT`, and `address_status` handles `status ADDRESS`. `views` has the text for people, and `output::status` that for a pipe.
+//! `status PORT`, and `address_status` handles `status ADDRESS`.
 
 use appliance_analysis::exposure::HostExposure;
 use appliance_analysis::traffic::{Direction, Filter, Outcome};
-use appliance_protocol::queries::exposure::ExposureRequest;
+use appliance_protocol::queries::exposure::{ExposureRequest, ExposureStatus};
 use appliance_protocol::queries::traffic::TrafficRequest;
+use appliance_protocol::status::MemberStatus;
 use appliance_resources::network::CLOSE_FORWARDING_FIRST;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::exposure::{Extra, ask_with, remarks};
+use super::exposure::ask_with_tables;
 use super::{address_status, port_status};
 use crate::args::cluster::OutputFlag;
 use crate::args::firewall::Status;
 use crate::client::Client;
 use crate::commands::{repeat, stored};
-use crate::console::printout::{OutputFormat, Printout};
+use crate::console::printout::OutputFormat;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
+use crate::facts::detail::Detail;
+use crate::facts::port_rows;
 use crate::views::status::DeniedPackets;
-use crate::{fleet, output, views};
+use crate::{fleet, views};
 
 pub(crate) async fn run(args: &Status, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     if args.watch {
@@ -31,7 +34,7 @@ pub(crate) async fn run(args: &Status, env: &mut Environment) -> Result<ExitStat
 
 async fn show(args: &Status, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
-    let (words, port) = port_status::split_words(env, &client, args).await?;
+    let (words, port) = port_status::split_words(&client, args).await?;
     if args.all && !words.is_empty() {
         return Err("--all shows all hosts, so leave out either --all or the hosts".into());
     }
@@ -42,10 +45,8 @@ async fn show(args: &Status, env: &mut Environment) -> Result<ExitStatus, Comman
     }
 
     let format = args.format.output;
-    let is_view = env.console.will_show_view(format);
-    let extra = if is_view { Extra::Tables } else { Extra::Remarks };
     let request = ExposureRequest { all: args.all, ..ExposureRequest::of_hosts(&hosts) };
-    let status = ask_with(&client, request, extra).await;
+    let status = ask_with_tables(&client, request).await;
 
     // The word may be an IP address, or come from `ufw status verbose`. These meanings apply only if the query has failed, because a host
     // can have such a name.
@@ -65,46 +66,56 @@ async fn show(args: &Status, env: &mut Environment) -> Result<ExitStatus, Comman
     let status = status?;
     let one_host = if status.hosts.len() == 1 && !args.all { status.hosts.first() } else { None };
 
-    // An older node sends no tables, so a terminal gets the text of a pipe.
-    let has_view = is_view && status.hosts.iter().all(|host| host.access.is_some());
+    // The view of one host also shows its denied packets, and that of several hosts needs the members.
     let mut denied = DeniedPackets::new();
     let mut members = Vec::new();
-    // The view of one host also shows its denied packets, and that of several hosts needs the members.
-    if has_view {
-        match one_host {
-            Some(host) => {
-                denied = timeout(env.context_timeout, denied_packets(&client, host)).await.unwrap_or_default()
-            }
-            None => members = fleet::members(&client).await,
+    match one_host {
+        Some(host) => {
+            denied = timeout(env.context_timeout, denied_packets(&client, host)).await.unwrap_or_default()
         }
+        None => members = fleet::members(&client).await,
     }
 
-    let now = env.now.into();
-    let limit = |limit| if format.is_wide() { usize::MAX } else { limit };
-    let printout = Printout::in_format(format)
-        .data(|| json!(status))
-        .for_pipe(|| match one_host {
-            Some(host) => output::status::of_one_host(&status, host, now, limit),
-            None => output::status::of_all_hosts(&status, now, limit),
-        })
-        .pipe_warnings(remarks(&status.hosts))
-        .for_terminal(|screen| match one_host {
-            Some(host) => views::status::of_one_host(screen, &status, host, &denied, now, format.is_wide()),
-            None => views::hosts::render(screen, &status, &members, now, limit),
-        })
-        .without_view_if(!has_view);
-    env.console.print(printout);
+    let clock = env.clock();
+    env.console.print(
+        format,
+        || data(&status, &denied, &members),
+        |screen| match one_host {
+            Some(host) => views::status::of_one_host(screen, &status, host, &denied, clock, format.is_wide()),
+            None => views::hosts::render(screen, &status, &members, clock, format.is_wide()),
+        },
+    );
 
-    if let Some(host) = one_host
-        && !format.is_data()
-    {
+    if let Some(host) = one_host {
         warn_of_ipv6_settings(env, host);
     }
     Ok(ExitStatus::Success)
 }
 
-/// Warns that enabling IPv6 forwarding, as the status advises for NAT, would forward other traffic too. This is a separate warning, because
-/// the text in a pipe must not change.
+/// The response of the node, in which each host also has the rest of its view.
+fn data(status: &ExposureStatus, denied: &DeniedPackets, members: &[MemberStatus]) -> Value {
+    let mut data = json!(status);
+
+    for (position, host) in status.hosts.iter().enumerate() {
+        let rows = host.access.iter().flat_map(|table| port_rows::of(host, table, Detail::Wide));
+        let defaults =
+            views::status::defaults(host).map(|(direction, text, _)| (direction.to_lowercase(), text));
+        let denied = denied.iter().map(
+            |((protocol, port), packets)| json!({"protocol": protocol, "port": port, "packets": packets}),
+        );
+
+        let fields = &mut data["hosts"][position];
+        fields["ports"] = rows.map(|row| port_status::as_data(host, &row)).collect();
+        fields["defaults"] = defaults.into_iter().collect();
+        fields["denied"] = denied.collect();
+        if let Some(member) = members.iter().find(|member| member.name == host.name) {
+            fields["member"] = json!(member);
+        }
+    }
+    data
+}
+
+/// Warns that enabling IPv6 forwarding, as the status advises for NAT, would forward other traffic too.
 fn warn_of_ipv6_settings(env: &mut Environment, host: &HostExposure) {
     let closes_forwarding = host.exposure.forwarding.as_ref().is_some_and(|forwarding| forwarding.is_closed);
 

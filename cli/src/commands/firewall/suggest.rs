@@ -7,6 +7,7 @@ use std::time::Duration;
 use appliance_analysis::traffic::SuggestedRule;
 use appliance_planner::as_command;
 use appliance_planner::peers::Peers;
+use appliance_planner::plan::ObjectPlan;
 use appliance_planner::rule_command::RuleCommand;
 use appliance_planner::suggested_policy::Enforcement;
 use appliance_planner::text::{quoted_words, slug};
@@ -17,7 +18,7 @@ use appliance_resources::rule_text::RuleText;
 use appliance_resources::{
     AnyResource, GlobalNetworkPolicy, Kind, Message, ObjectMeta, PolicySpec, PolicyType, Port, yaml,
 };
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::flows::warn_of_unknown;
 use super::random_ports::{self, HostPort};
@@ -26,15 +27,15 @@ use crate::args::traffic::Suggest;
 use crate::args::trial::TrialFlags;
 use crate::commands::stored;
 use crate::commands::trial::start;
-use crate::console::printout::Printout;
 use crate::duration::age;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
+use crate::facts::clock::Clock;
 use crate::output::{first_names, printable};
 use crate::views::page::{INDENT, Page};
 use crate::views::screen::{Screen, Tone};
 use crate::views::table::{cell, plain};
-use crate::views::words::{ago, duration, number};
+use crate::views::words::{duration, number};
 use crate::write::change::Change;
 
 /// The default duration of the trial, in which the operator checks that the services still work.
@@ -75,32 +76,36 @@ pub(crate) async fn run(args: &Suggest, env: &mut Environment) -> Result<ExitSta
 
     random_ports::warn(&mut env.console, &client, incoming_ports(&suggestion)).await;
 
+    let policy = policy(&to.values().concat(), &selector, &suggestion);
+    env.console.note_json(|| data(&to, &suggestion, &policy));
+
     if args.commands {
-        env.console.out(&(head(&suggestion) + &as_commands(&to, &suggestion, &PolicySpec::default())?));
+        env.console.out(&(head(&suggestion) + &as_commands(&to, &suggestion)?));
         return Ok(ExitStatus::Success);
     }
-    let policy = policy(&to.values().concat(), &selector, &suggestion);
+    // A pipe gets a manifest, which is data for `apply`.
+    if !args.enforce && env.console.screen().is_plain {
+        env.console.out(&(head(&suggestion) + &as_manifest(&policy, &suggestion)));
+        return Ok(ExitStatus::Success);
+    }
+
+    let mut page = view(env.console.screen(), &to, &suggestion, env.clock());
     if !args.enforce {
         let words = env.words.iter().skip(1).skip_while(|word| *word == "ctl").map(String::as_str);
         let advice =
             Message::from("Read them, because they also allow what should not have happened. To try them: ")
                 .ctl(quoted_words(words.chain(["--enforce"])));
 
-        let printout = Printout::default()
-            .for_pipe(|| head(&suggestion) + &as_manifest(&policy, &suggestion))
-            .for_terminal(|screen| {
-                let mut page = view(screen, &to, &suggestion);
-                page.message(INDENT, advice, Tone::Plain);
-                page
-            });
-        env.console.print(printout);
+        page.message(INDENT, advice, Tone::Plain);
+        env.console.show(page);
         return Ok(ExitStatus::Success);
     }
 
     let now = Time::from(env.now);
     let enforcement =
         RemoteSource::calculate(&client, |source| Enforcement::new(source, &to, &policy, now)).await?;
-    enforce(args, env, &to, &suggestion, &enforcement).await
+    env.console.show(page);
+    enforce(args, env, &suggestion, &enforcement.plan).await
 }
 
 /// The single ports that the suggestion opens, on each of its hosts.
@@ -118,21 +123,13 @@ fn incoming_ports(suggestion: &Suggestion) -> BTreeSet<HostPort> {
     ports
 }
 
-/// Shows the rules as they will be stored, and tries them. `rest` is a policy with the rules that do not become `allow` commands.
+/// Tries the rules, after a question if their notes need a review.
 async fn enforce(
     args: &Suggest,
     env: &mut Environment,
-    hosts: &Peers,
     suggestion: &Suggestion,
-    Enforcement { plan, rest }: &Enforcement,
+    plan: &ObjectPlan,
 ) -> Result<ExitStatus, CommandError> {
-    let rules = match rest {
-        Some(policy) => as_commands(hosts, suggestion, &policy.spec)? + &as_manifest(policy, suggestion),
-        None => as_commands(hosts, suggestion, &PolicySpec::default())?,
-    };
-    let printout = Printout::default().for_pipe(|| head(suggestion) + &rules);
-    env.console.print(printout.for_terminal(|screen| view(screen, hosts, suggestion)));
-
     for warning in &plan.warnings {
         env.console.warn(warning.text());
     }
@@ -172,8 +169,27 @@ fn policy(hosts: &str, selector: &str, suggestion: &Suggestion) -> GlobalNetwork
     GlobalNetworkPolicy { metadata: ObjectMeta::named(format!("suggested-{name}")), spec }
 }
 
-/// The rules for a person.
-fn view(screen: Screen, hosts: &Peers, suggestion: &Suggestion) -> Page {
+/// The fields of `--json`.
+fn data(hosts: &Peers, suggestion: &Suggestion, policy: &GlobalNetworkPolicy) -> Value {
+    let rule = |(SuggestedRule { rule, connections, last_seconds_ago, .. }, direction): (
+        &SuggestedRule,
+        _,
+    )| {
+        let command =
+            as_command::of_rule(rule, direction, hosts).map(|spec| RuleCommand::Allow(spec).to_string());
+        json!({"command": command, "direction": direction, "rule": rule, "connections": connections, "lastSecondsAgo": last_seconds_ago})
+    };
+
+    json!({
+        "rules": Vec::from_iter(rules(suggestion).map(rule)),
+        "policy": AnyResource::from(policy.clone()).to_value(),
+        "hosts": suggestion.hosts,
+        "unknown": suggestion.unknown,
+        "notes": suggestion.notes,
+    })
+}
+
+fn view(screen: Screen, hosts: &Peers, suggestion: &Suggestion, clock: Clock) -> Page {
     let mut page = Page::new(screen);
     let times = suggestion
         .hosts
@@ -193,7 +209,7 @@ fn view(screen: Screen, hosts: &Peers, suggestion: &Suggestion) -> Page {
         };
         rows.push(vec![
             plain(number(suggested.connections)),
-            plain(ago(suggested.last_seconds_ago.into())),
+            plain(clock.ago(suggested.last_seconds_ago)),
             rule,
         ]);
     }
@@ -233,15 +249,10 @@ fn comment(SuggestedRule { connections, last_seconds_ago, .. }: &SuggestedRule) 
     format!("# {connections} connection{plural}, the last {} ago\n", age(*last_seconds_ago))
 }
 
-/// The lines for a rules file, without the rules that are `in_policy`.
-fn as_commands(hosts: &Peers, suggestion: &Suggestion, in_policy: &PolicySpec) -> Result<String, String> {
-    let is_in_policy = |(one, direction): &(&SuggestedRule, PolicyType)| match direction {
-        PolicyType::Ingress => in_policy.ingress.contains(&one.rule),
-        PolicyType::Egress => in_policy.egress.contains(&one.rule),
-    };
-
+/// The lines for a rules file.
+fn as_commands(hosts: &Peers, suggestion: &Suggestion) -> Result<String, String> {
     let mut text = String::new();
-    for (suggested, direction) in rules(suggestion).filter(|rule| !is_in_policy(rule)) {
+    for (suggested, direction) in rules(suggestion) {
         let spec = as_command::of_rule(&suggested.rule, direction, hosts).ok_or_else(|| {
             format!("no command means `{}`; omit --commands to get YAML", RuleText::of(&suggested.rule))
         })?;
@@ -250,21 +261,20 @@ fn as_commands(hosts: &Peers, suggestion: &Suggestion, in_policy: &PolicySpec) -
     Ok(text)
 }
 
-/// The manifest of a policy with some or all rules of the suggestion, with the data of each rule before it.
+/// The manifest of a policy with the rules of the suggestion, with the data of each rule before it.
 fn as_manifest(policy: &GlobalNetworkPolicy, suggestion: &Suggestion) -> String {
     let mut without_rules = policy.clone();
     without_rules.spec.ingress.clear();
     without_rules.spec.egress.clear();
     let mut text = yaml::write(&AnyResource::from(without_rules).to_value());
 
-    for (direction, rules, all) in [
-        ("ingress", &policy.spec.ingress, &suggestion.ingress[..]),
-        ("egress", &policy.spec.egress, suggestion.egress.as_deref().unwrap_or_default()),
-    ] {
+    for (direction, rules) in
+        [("ingress", &suggestion.ingress[..]), ("egress", suggestion.egress.as_deref().unwrap_or_default())]
+    {
         if !rules.is_empty() {
             text += &format!("  {direction}:\n");
         }
-        for suggested in all.iter().filter(|suggested| rules.contains(&suggested.rule)) {
+        for suggested in rules {
             text += &format!("  {}", comment(suggested));
             text.extend(yaml::write(&json!([suggested.rule])).lines().map(|line| format!("  {line}\n")));
         }

@@ -8,17 +8,16 @@ use serde_json::json;
 use super::flows::warn_of_unknown;
 use crate::args::traffic::Unused;
 use crate::commands::stored;
-use crate::console::printout::Printout;
-use crate::duration::age;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
+use crate::facts::clock::Clock;
 use crate::facts::rule_cells::cells;
 use crate::output::first_names;
-use crate::output::table::Table;
 use crate::response::decode;
 use crate::views::page::Page;
 use crate::views::screen::{Screen, Tone};
 use crate::views::table::{cell, plain};
+use crate::views::words::duration;
 
 /// Upper limit for the unresponsive hosts that the column LAST MATCH names.
 const SILENT_HOSTS_MAX: usize = 3;
@@ -48,26 +47,23 @@ pub(crate) async fn run(args: &Unused, env: &mut Environment) -> Result<ExitStat
         unused.extend(policy.rules.iter().filter(|rule| rule.unused).map(|rule| (policy, rule)));
     }
 
-    let text = || {
-        if unused.is_empty() {
-            return format!("No rule was watched for {} without a match.\n", age(seconds));
-        }
-
-        let rows = unused.iter().map(|(policy, rule)| row(policy, rule)).collect();
-        Table::new(&["POLICY", "RULE", "PORT", "ACTION", "FROM", "LAST MATCH"], rows).render()
-    };
-    let printout = Printout::in_format(args.format.output)
-        .data(|| json!({"policies": received, "unknown": unknown}))
-        .for_pipe(text)
-        .for_terminal(|screen| view(screen, &unused))
-        .without_view_if(unused.is_empty());
-    env.console.print(printout);
+    let clock = env.clock();
+    env.console.print(
+        args.format.output,
+        || json!({"policies": received, "unknown": unknown}),
+        |screen| view(screen, &unused, seconds, clock),
+    );
 
     warn_of_unknown(env, &unknown);
     Ok(ExitStatus::Success)
 }
 
-fn view(screen: Screen, unused: &[(&PolicyUsage, &RuleMatches)]) -> Page {
+fn view(screen: Screen, unused: &[(&PolicyUsage, &RuleMatches)], seconds: u32, clock: Clock) -> Page {
+    if unused.is_empty() {
+        let time = duration(seconds.into());
+        return Page::of_prose(screen, format!("No rule was watched for {time} without a match.\n"));
+    }
+
     let mut rows = Vec::new();
     for (policy, matches) in unused {
         let [port, action, peers] = cells(&matches.rule, matches.direction);
@@ -79,7 +75,7 @@ fn view(screen: Screen, unused: &[(&PolicyUsage, &RuleMatches)]) -> Page {
             (None, Some(text)) => cell(text, Tone::Command),
             (None, None) => plain(format!("{}: {action} {port}, {peers}", words::rule(&reference, None))),
         };
-        rows.push(vec![plain(port), plain(last_match(policy, matches)), rule]);
+        rows.push(vec![plain(port), plain(last_match(policy, matches, clock)), rule]);
     }
     rows.dedup();
 
@@ -88,21 +84,12 @@ fn view(screen: Screen, unused: &[(&PolicyUsage, &RuleMatches)]) -> Page {
     page
 }
 
-/// The cells in a pipe.
-fn row(policy: &PolicyUsage, matches: &RuleMatches) -> Vec<String> {
-    let namespace = policy.namespace.as_ref().map(|name| format!("{name}/")).unwrap_or_default();
-    let number = format!("{} {}", matches.direction.as_str().to_lowercase(), matches.number);
-    let [port, action, peers] = cells(&matches.rule, matches.direction);
-
-    vec![namespace + &policy.name, number, port, action, peers, last_match(policy, matches)]
-}
-
-fn last_match(policy: &PolicyUsage, matches: &RuleMatches) -> String {
+fn last_match(policy: &PolicyUsage, matches: &RuleMatches, clock: Clock) -> String {
     let silent = first_names(&policy.silent_hosts, SILENT_HOSTS_MAX);
     match (matches.last_seconds_ago, matches.watched_seconds) {
         _ if !silent.is_empty() => format!("not known, without {silent}"),
-        (Some(last), _) => format!("{} ago", age(last)),
-        (None, Some(watched)) => format!("none in {}", age(watched)),
+        (Some(last), _) => clock.ago(last),
+        (None, Some(watched)) => format!("none in {}", duration(watched.into())),
         (None, None) => "no host has the rule".to_owned(),
     }
 }

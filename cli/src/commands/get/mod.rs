@@ -63,7 +63,7 @@ struct Found {
 }
 
 pub(crate) async fn run(args: &Get, env: &mut Environment) -> Result<ExitStatus, CommandError> {
-    let format = Format::parse(&args.output)?;
+    let format = if env.console.take_json_flag() { Format::Json } else { Format::parse(&args.output)? };
     let Some(queries) = queries(args, env)? else { return Ok(ExitStatus::Success) };
     check_fields(args, &format, &queries)?;
 

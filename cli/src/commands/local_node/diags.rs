@@ -67,6 +67,7 @@ pub(super) async fn run(log_dir: &Path, env: &mut Environment) -> Result<ExitSta
     save(&mut tar, Path::new("/dev/null"))
         .map_err(|error| format!("cannot write {}: {error}", archive.display()))?;
     fs::remove_dir_all(&content).map_err(failed)?;
+    env.console.note_json(|| serde_json::json!({"file": archive.display().to_string()}));
     env.console.out(&format!("Diags saved to {}\n", archive.display()));
     Ok(ExitStatus::Success)
 }

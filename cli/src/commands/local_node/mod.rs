@@ -14,6 +14,7 @@ use crate::exit::{CommandError, ExitStatus};
 
 pub(crate) async fn run(verb: Node, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     if !matches!(verb, Node::Reseed { .. }) && !is_root() {
+        env.console.note_json(|| serde_json::json!({"error": "only root can do this"}));
         env.console.out("Need super user privileges: Operation not permitted\n");
         return Ok(ExitStatus::Failure);
     }

@@ -4,11 +4,12 @@
 use appliance_protocol::path;
 use appliance_protocol::status::MemberStatus;
 use appliance_resources::{Kind, ResourceKey};
+use serde_json::json;
 
 use crate::client::api_path::object_path;
 use crate::cluster_status;
-use crate::commands::cluster::status::examine;
-use crate::console::printout::{OutputFormat, Printout};
+use crate::commands::cluster::status::{examine, problem_data};
+use crate::console::printout::OutputFormat;
 use crate::duration::humanize;
 use crate::enforcement::node_reports::{EndpointEntry, NodeReport};
 use crate::environment::Environment;
@@ -19,22 +20,21 @@ use crate::views::cluster::health;
 
 pub(super) async fn run(env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
-    let is_view = env.console.will_show_view(OutputFormat::Table);
+    let is_view = !env.console.screen().is_plain || env.console.is_json();
     let is_down = if is_view { "The node does not answer.\n" } else { "Calico process is not running.\n" };
-    let mut status = match client.get(path::STATUS).await {
+    let status = match client.get(path::STATUS).await {
         Ok(status) => cluster_status::read(&status)?,
         Err(error) => return Err(CommandError::from(error).context(is_down)),
     };
 
     if is_view {
-        let (problems, _) = examine(&client, &mut status, &[], env.now).await;
-        env.console.print(
-            Printout::default().for_terminal(|screen| health::node(screen, &status, &problems.for_people())),
-        );
+        let (problems, _) = examine(&client, &status, &[], env.clock()).await;
+        let data = || json!({"member": status.answering_member(), "quorum": status.quorum, "problems": problem_data(&problems)});
+        env.console.print(OutputFormat::Table, data, |screen| health::node(screen, &status, &problems));
         return Ok(ExitStatus::Success);
     }
 
-    // Scripts look for the first line, which is that of calicoctl.
+    // The first line is that of calicoctl.
     let name = status.answering_name();
     env.console.out(&format!("Calico process is running.\nIt is the appliance on {name}.\n\nRaft peers\n"));
     let peers = status.members.iter().filter(|member| !status.is_answering(member));

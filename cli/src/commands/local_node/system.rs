@@ -4,6 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use serde_json::{Value, json};
+
 use crate::environment::Environment;
 use crate::environment::offline::TriedModule;
 use crate::exit::{CommandError, ExitStatus};
@@ -45,13 +47,31 @@ pub(super) fn run(config: Option<&Path>, env: &mut Environment) -> Result<ExitSt
     let kernel = Kernel { modules: lists.map(|path| read(&path)).concat() + &loaded, release, config };
 
     let (text, is_complete) = report(&kernel);
-    let (tried, all_work) = report_tried((env.offline.try_modules)());
+    let tried = (env.offline.try_modules)();
+    env.console.note_json(|| data(&kernel, &tried));
+    let (tried, all_work) = report_tried(tried);
     env.console.out(&(text + &tried));
     if !is_complete || !all_work {
         return Err("system doesn't meet one or more minimum systems requirements to run Calico".into());
     }
     env.console.out("System meets minimum system requirements to run Calico!\n");
     Ok(ExitStatus::Success)
+}
+
+/// The fields of `--json`.
+fn data(kernel: &Kernel, tried: &Result<Vec<TriedModule>, String>) -> Value {
+    let modules = MODULES.map(|(module, option)| (module, kernel.has(module, option)));
+    let problems = match tried {
+        Ok(modules) => modules.iter().flat_map(|module| &module.problem).collect(),
+        Err(problem) => vec![problem],
+    };
+
+    json!({
+        "kernel": kernel.release,
+        "isKernelSupported": kernel.is_at_least(KERNEL_MIN),
+        "modules": Value::from_iter(modules),
+        "problems": problems,
+    })
 }
 
 /// The configuration that the running kernel contains. Empty if it has none.

@@ -79,7 +79,7 @@ pub(super) fn interrupts() -> Result<Signal, String> {
 }
 
 async fn count_down(env: &mut Environment, trial: &RunningTrial<'_>) -> Infallible {
-    let has_cursor = env.console.screen().is_some() && env.console.terminal && terminal::has_cursor();
+    let has_cursor = !env.console.screen().is_plain && env.console.terminal && terminal::has_cursor();
     let mut ticks = interval_at(Instant::now() + TICK, TICK);
 
     loop {
@@ -91,28 +91,23 @@ async fn count_down(env: &mut Environment, trial: &RunningTrial<'_>) -> Infallib
 }
 
 impl Prompt {
-    /// Prints lines below the prompt, and asks a person again. Standard output in a pipe does not change.
+    /// Prints lines below the prompt, and asks again.
     fn interrupt(self, env: &mut Environment, trial: &RunningTrial<'_>, lines: Vec<Message>) {
         env.console.err("\n");
         watch::print(env, lines);
 
-        if env.console.screen().is_some() {
-            // A `y` at the earlier prompt would turn the next Enter into a confirmation.
-            (env.discard_typed)();
-            self.print(env, trial);
-        }
+        // A `y` at the earlier prompt would turn the next Enter into a confirmation.
+        (env.discard_typed)();
+        self.print(env, trial);
     }
 
-    /// Prints the prompt. A terminal also gets the countdown, in the line above it.
+    /// Prints the prompt, with the countdown in the line above it.
     fn print(self, env: &mut Environment, trial: &RunningTrial<'_>) {
-        let (for_programs, for_people) = match self {
-            Prompt::Question => ("Keep this change? [y/N] ", "Keep this change? [y/N] "),
-            Prompt::Waiting => (
-                "Waiting for the confirmation. Press Enter to end the trial. ",
-                "Press Enter to revert now. ",
-            ),
+        let prompt = match self {
+            Prompt::Question => "Keep this change? [y/N] ",
+            Prompt::Waiting => "Press Enter to revert now. ",
         };
-        env.console.say_either(for_programs, format!("{}\n{for_people}", trial.countdown()));
+        env.console.say(format!("{}\n{prompt}", trial.countdown()));
     }
 }
 

@@ -33,14 +33,14 @@ use self::state::State;
 use crate::args::trial::{Trial, TrialName, TrialShow};
 use crate::client::Client;
 use crate::client::api_path::{collection_path, with_query};
-use crate::console::printout::Printout;
+use crate::console::printout::OutputFormat;
 use crate::enforcement::tick;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-use crate::facts::impact::flow_count;
+use crate::facts::denied_flows::flow_count;
 use crate::object;
 use crate::views::page::Page;
-use crate::views::words::{countdown, since};
+use crate::views::words::countdown;
 use crate::write::gate::{self, Objects, danger};
 
 pub(crate) async fn run(command: Trial, env: &mut Environment) -> Result<ExitStatus, CommandError> {
@@ -86,10 +86,7 @@ pub(crate) async fn run(command: Trial, env: &mut Environment) -> Result<ExitSta
                 Ended::NotConfirmed { revision } => {
                     let is_change = true;
                     note_end(env, &revision, is_change);
-                    env.console.say_either(
-                        &format!("Trial {} has ended. Revision {revision} is in force.\n", trial.name()),
-                        format!("Reverted trial {}.\n", trial.name()),
-                    );
+                    env.console.say(format!("Reverted trial {}.\n", trial.name()));
                     reverted::print(env, &client, trial.name()).await;
                     Ok(ExitStatus::Success)
                 }
@@ -174,7 +171,7 @@ async fn warn_of_open_trial(env: &mut Environment, client: &Client) {
     }
 }
 
-/// `trial status`. It builds three forms side by side: `fields` for JSON, `text` for a pipe, and `for_people` for a terminal.
+/// `trial status`.
 async fn status(args: &TrialShow, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
     let trial = find(&client, &args.trial).await?;
@@ -183,12 +180,11 @@ async fn status(args: &TrialShow, env: &mut Environment) -> Result<ExitStatus, C
     let objects = spec.put.len() + spec.delete.len();
     let mut fields = json!({"name": name, "phase": phase.to_string(), "objects": objects, "duration": spec.duration,
         "startedBy": started_by, "startedAt": started_at, "endedBy": ended_by, "endedAt": ended_at, "reason": reason});
-    let started = format!("started by {started_by} at {started_at}");
     let mut flows = None;
     let now = Time::from(env.now);
-    let mut for_people = Message::from(format!("Trial {name} of {started_by} "));
+    let mut text = Message::from(format!("Trial {name} of {started_by} "));
 
-    let line = if *phase == TrialPhase::Open {
+    if *phase == TrialPhase::Open {
         let nodes = nodes::read(&client, &trial).await?;
         flows = stopped_flows::find(&client, &trial).await;
         fields["nodes"] = json!(nodes);
@@ -196,15 +192,15 @@ async fn status(args: &TrialShow, env: &mut Environment) -> Result<ExitStatus, C
             fields["stoppedFlows"] =
                 json!({"count": flow_count(flows), "flows": flows.traffic.flows, "unknown": flows.unknown});
         }
-        for_people += format!("is {}.\n", nodes.for_people());
+        text += format!("is {}.\n", nodes.summary());
         let end = started_at.parse().map(|start: Time| start.0.saturating_add(spec.duration().as_secs()));
         let left = end.map_or(0, |end| end.saturating_sub(now.0));
 
         // The start time comes from another clock, so keep the remaining time within the duration of the trial.
         let left = if left == 0 { spec.duration().as_secs() } else { left.min(spec.duration().as_secs()) };
-        for_people += format!("It reverts within {} unless you confirm it: ", countdown(left));
-        for_people = for_people.ctl(format!("trial confirm {name}")).then("\n");
-        format!("{}, {started} for {}", nodes.summary(), spec.duration)
+        fields["secondsLeft"] = left.into();
+        text += format!("It reverts within {} unless you confirm it: ", countdown(left));
+        text = text.ctl(format!("trial confirm {name}")).then("\n");
     } else {
         let by = if ended_by.is_empty() { "" } else { " by " };
         let colon = if reason.is_empty() { "" } else { ": " };
@@ -214,31 +210,26 @@ async fn status(args: &TrialShow, env: &mut Environment) -> Result<ExitStatus, C
             _ => "was reverted",
         };
         let person = if *phase == TrialPhase::Expired { String::new() } else { format!("{by}{ended_by}") };
-        for_people += format!("{end}{person} ({}){colon}{reason}.\n", since(ended_at, now));
-        format!("{phase}{by}{ended_by} at {ended_at}{colon}{reason}, {started}")
-    };
+        text += format!("{end}{person} ({}){colon}{reason}.\n", env.clock().since(ended_at));
+    }
 
-    let mut text = format!("Trial {name}: {}, {line}\n", count(objects));
     let has_reverted = matches!(phase, Known(TrialPhase::Aborted | TrialPhase::Expired));
     if has_reverted && let Some(counts) = nodes::connections(&client, name).await {
-        let line =
+        text +=
             format!("TCP connections that began during the trial and were still open at its end: {counts}\n");
-        text += &line;
-        for_people += &line;
+        fields["outlivingConnections"] = counts.into();
     }
 
     let format = args.format.output;
-    let printout = Printout::in_format(format).data(|| fields).for_pipe(|| text);
-    env.console.print(printout.for_terminal(|screen| Page::of_prose(screen, for_people)));
+    env.console.print(format, || fields, |screen| Page::of_prose(screen, text));
 
     stopped_flows::warn(env, flows.as_ref());
     if *phase == TrialPhase::Open {
         stopped_flows::print_observed(env, &client, &trial).await;
     }
 
-    // Nobody waits for the end of a detached trial, so a person learns here what is in force.
-    let is_for_person = env.console.will_show_view(format) && !format.is_wide();
-    if has_reverted && is_for_person && args.trial.name.is_none() {
+    // Nobody waits for the end of a detached trial, so the operator learns here what is in force.
+    if has_reverted && format == OutputFormat::Table && args.trial.name.is_none() {
         if !trial.is_time_over(now) {
             reverted::print_late_hosts(env, &client, &trial).await;
         }
@@ -256,11 +247,6 @@ fn note_end(env: &Environment, revision: &str, is_change: bool) {
     record.note_revision(revision.parse().unwrap_or(0));
 }
 
-/// `1 object` or `3 objects`.
-fn count(count: usize) -> String {
-    format!("{count} object{}", if count == 1 { "" } else { "s" })
-}
-
 /// Prints how a trial has ended.
 async fn report(
     env: &mut Environment,
@@ -274,10 +260,7 @@ async fn report(
                 tick::check_revision(client, revision).await;
             }
             note_end(env, &revision, true);
-            env.console.say_either(
-                &format!("Kept as revision {revision}.\n"),
-                format!("Kept as change {revision}.\n"),
-            );
+            env.console.say(format!("Kept as change {revision}.\n"));
             ExitStatus::Success
         }
         Ended::NotConfirmed { revision } => {

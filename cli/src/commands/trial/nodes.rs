@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use appliance_protocol::OpenEnum::Known;
 use appliance_protocol::path;
 use appliance_protocol::status::MemberRole;
-use appliance_resources::{EnforcementState, Kind, Message, TrialState};
+use appliance_resources::{EnforcementState, Kind, TrialState};
 
 use super::state::State;
 use crate::client::Client;
@@ -34,8 +34,7 @@ pub(super) struct Nodes {
     pub(super) total: usize,
     pub(super) in_force: usize,
     /// The nodes that cannot enforce the whole change, with their reasons.
-    #[serde(serialize_with = "released_texts")]
-    pub(super) refused: Vec<Message>,
+    pub(super) refused: Vec<String>,
     /// The nodes that know the trial, but have not begun it, for example after a restart.
     pub(super) skipped: Vec<String>,
     /// The nodes that never enforce policy.
@@ -45,10 +44,6 @@ pub(super) struct Nodes {
     /// How many of the silent nodes have no connection.
     #[serde(skip)]
     disconnected: usize,
-}
-
-fn released_texts<S: serde::Serializer>(messages: &[Message], serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_seq(messages.iter().map(Message::to_string))
 }
 
 /// Waits until all nodes have answered, but not longer than [`BEGIN_TIMEOUT`]. Fails if no member answers in this time.
@@ -61,7 +56,7 @@ pub(super) async fn wait(client: &Client, trial: &State) -> Result<Nodes, Comman
             Ok(Ok(nodes)) if nodes.is_final(client) || is_late => {
                 return Ok(nodes);
             }
-            Ok(Ok(nodes)) => activity.update(format_args!("trial {} is {}", trial.name, nodes.for_people())),
+            Ok(Ok(nodes)) => activity.update(format_args!("trial {} is {}", trial.name, nodes.summary())),
             Ok(Err(error)) if is_late => return Err(error),
             Err(_) if is_late => return Err("no member answers".into()),
             // The change may have ended this connection.
@@ -107,20 +102,18 @@ fn of<'a>(members: impl Iterator<Item = &'a str>, reports: &[NodeReport], trial:
         let reason = of_trial.map_or("", |found| &found.reason);
         match (of_trial.map(|found| &found.state), report.map(|report| &report.state)) {
             (Some(Known(TrialState::Refused)), _) => {
-                nodes.refused.push(format!("{name} refused it: {reason}").into())
+                nodes.refused.push(format!("{name} refused it: {reason}"))
             }
-            (_, Some(Known(EnforcementState::Disarmed))) => nodes
-                .refused
-                .push(Message::from(name).either(" enforces no policy (Disarmed)", " is disarmed")),
+            (_, Some(Known(EnforcementState::Disarmed))) => nodes.refused.push(format!("{name} is disarmed")),
             (_, Some(Known(EnforcementState::Disabled))) => nodes.disabled.push(name.to_string()),
             (Some(Known(TrialState::InForce)), _) => {
                 nodes.in_force += 1;
                 if !reason.is_empty() {
-                    nodes.refused.push(format!("{name} cannot enforce {reason}").into());
+                    nodes.refused.push(format!("{name} cannot enforce {reason}"));
                 }
             }
             (Some(Known(TrialState::Returned)), _) => {
-                nodes.refused.push(format!("its time is over on {name}").into())
+                nodes.refused.push(format!("its time is over on {name}"))
             }
             _ if report.is_some_and(|report| report.revision >= start_revision) => {
                 nodes.skipped.push(name.to_string());
@@ -135,9 +128,9 @@ fn of<'a>(members: impl Iterator<Item = &'a str>, reports: &[NodeReport], trial:
 }
 
 impl Nodes {
-    /// Whether no further answer is worth waiting for. A person does not wait for hosts that are known to be down.
+    /// Whether no further answer is worth waiting for. The command does not wait for hosts that are known to be down.
     fn is_final(&self, client: &Client) -> bool {
-        let skips_down = client.outcome().record().is_for_person && client.has_silent_hosts() == Some(true);
+        let skips_down = client.has_silent_hosts();
         let not_awaited = if skips_down { self.disconnected } else { 0 };
         self.silent.len() == not_awaited && self.skipped.is_empty()
     }
@@ -150,42 +143,34 @@ impl Nodes {
 
         // A node that has refused or skipped the trial still reports its revision, so the check above does not notice it.
         let is_untried = !self.refused.is_empty() || !self.skipped.is_empty();
-        let mut record = client.outcome().record();
-        if is_untried && record.is_for_person {
-            record.missing.get_or_insert(NotInForce::Untried);
+        if is_untried {
+            client.outcome().record().missing.get_or_insert(NotInForce::Untried);
         }
     }
 
-    /// The text for a pipe: `in force on 4 of 5 nodes; host5 did not answer`.
-    pub(super) fn summary(&self) -> Message {
-        Message::from(format!("in force on {} of {} nodes", self.in_force, self.total)).then(self.problems())
-    }
-
-    /// The text for a terminal: `active on 4 of 5 hosts; host5 did not answer`.
-    pub(super) fn for_people(&self) -> String {
+    /// For example: `active on 4 of 5 hosts; host5 did not answer`.
+    pub(super) fn summary(&self) -> String {
         let part = if self.in_force == self.total { String::new() } else { format!("{} of ", self.in_force) };
-        format!("active on {part}{}{}", many(self.total, "host", "hosts"), self.problems().for_people())
+        format!("active on {part}{}{}", many(self.total, "host", "hosts"), self.problems())
     }
 
     /// Each problem after a semicolon.
-    fn problems(&self) -> Message {
-        let mut text = Message::default();
+    fn problems(&self) -> String {
+        let mut text = String::new();
         for refused in self.refused.iter().take(NODES_PER_STATE_MAX) {
-            text = text.then("; ").then(refused);
+            text += &format!("; {refused}");
         }
         if self.refused.len() > NODES_PER_STATE_MAX {
-            text += format!("; and {} more cannot enforce it", self.refused.len() - NODES_PER_STATE_MAX);
+            text += &format!("; and {} more cannot enforce it", self.refused.len() - NODES_PER_STATE_MAX);
         }
 
-        let disabled_state =
-            Message::default().either("cannot enforce any policy (Disabled)", "runs with --no-enforce");
         for (nodes, state) in [
-            (&self.disabled, disabled_state),
-            (&self.skipped, "did not begin it".into()),
-            (&self.silent, "did not answer".into()),
+            (&self.disabled, "runs with --no-enforce"),
+            (&self.skipped, "did not begin it"),
+            (&self.silent, "did not answer"),
         ] {
             if !nodes.is_empty() {
-                text = text.then(format!("; {} ", first_names(nodes, NODES_PER_STATE_MAX))).then(state);
+                text += &format!("; {} {state}", first_names(nodes, NODES_PER_STATE_MAX));
             }
         }
         text
@@ -218,13 +203,13 @@ mod tests {
         ]
         .map(|report| NodeReport::read(&report));
         let check = |members: &[&str], expected: &str| {
-            assert_eq!(of(members.iter().copied(), &reports, &trial).summary().to_string(), expected);
+            assert_eq!(of(members.iter().copied(), &reports, &trial).summary(), expected);
         };
-        check(&["a"], "in force on 1 of 1 nodes");
-        check(&["a", "b"], "in force on 1 of 2 nodes; b did not answer");
-        check(&["a", "c"], "in force on 1 of 2 nodes; c refused it: too many rules");
-        check(&["a", "e"], "in force on 1 of 2 nodes; e cannot enforce any policy (Disabled)");
-        check(&["a", "r"], "in force on 1 of 2 nodes; r did not begin it");
-        check(&["a", "b", "x", "y", "z"], "in force on 1 of 5 nodes; b, x, y and 1 more did not answer");
+        check(&["a"], "active on 1 host");
+        check(&["a", "b"], "active on 1 of 2 hosts; b did not answer");
+        check(&["a", "c"], "active on 1 of 2 hosts; c refused it: too many rules");
+        check(&["a", "e"], "active on 1 of 2 hosts; e runs with --no-enforce");
+        check(&["a", "r"], "active on 1 of 2 hosts; r did not begin it");
+        check(&["a", "b", "x", "y", "z"], "active on 1 of 5 hosts; b, x, y and 1 more did not answer");
     }
 }

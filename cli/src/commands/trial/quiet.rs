@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use appliance_resources::Message;
-use appliance_resources::command::WarningReason;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::quiet_rules::{Moment, Premises};
@@ -70,7 +69,7 @@ async fn observe(
     premises.check(Moment::Start)?;
 
     let time = countdown(last_query.saturating_duration_since(Instant::now()).as_secs());
-    env.console.say_either("", format!("It is kept in {time} unless it stops a connection by accident.\n"));
+    env.console.say(format!("It is kept in {time} unless it stops a connection by accident.\n"));
     let mut next = timeout_at(last_query, watch.first_for_decision()).await;
     while let Ok(observation) = next {
         print(env, &mut watch, &observation);
@@ -85,13 +84,6 @@ async fn observe(
     // Probe again, because a slow host may still have had its earlier rules during the first probes.
     probe::connect(probes).await.map_err(failed_probe)?;
 
-    // Version 0.6.0 does not report open connections. This is only a warning, so that a script that keeps its change with that version also
-    // keeps it during an upgrade.
-    if observation.as_ref().is_ok_and(|stopped| !stopped.includes_connected) {
-        let warning =
-            "it is not known whether open connections are cut off at the hosts that run version 0.6.0";
-        env.console.warn_with_reason(WarningReason::NotChecked, warning);
-    }
     if observation.is_ok_and(|stopped| stopped.count() > 0) {
         watch::print(
             env,

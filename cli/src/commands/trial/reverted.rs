@@ -88,5 +88,5 @@ async fn plan_of(client: &Client, spec: &TrialSpec) -> Option<Plan> {
         return None;
     }
 
-    Some(PlanRequest::of_trial(spec).fetch(client).await.ok()??.plan)
+    Some(PlanRequest::of_trial(spec).fetch(client).await.ok()?.plan)
 }

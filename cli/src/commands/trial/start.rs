@@ -17,9 +17,7 @@ pub(crate) use super::running::refusal;
 use super::running::{Ended, RunningTrial, is_outcome_unknown};
 use super::state::State;
 use super::watch::Watch;
-use super::{
-    client, count, decision, nodes, note_end, probe, quiet, report, stopped_flows, warn_of_open_trial,
-};
+use super::{client, decision, nodes, note_end, probe, quiet, report, stopped_flows, warn_of_open_trial};
 use crate::args::trial::TrialFlags;
 use crate::client::Client;
 use crate::client::route::{DryRunOnly, Permit};
@@ -37,8 +35,6 @@ pub(crate) struct Started {
     pub(crate) name: String,
     pub(crate) revision: u64,
     pub(crate) duration: Duration,
-    /// The number of objects that it changes.
-    pub(crate) objects: usize,
     pub(crate) named: Named,
 }
 
@@ -79,10 +75,7 @@ pub(crate) async fn run_with(
     let changes = to_try(&client, changes).await?;
     if changes.is_empty() {
         tick::check_command(&client).await;
-        env.console.say_either(
-            "Nothing differs from the stored objects, so there is nothing to try.\n",
-            "Nothing would change, so there is nothing to try.\n",
-        );
+        env.console.say("Nothing would change, so there is nothing to try.\n");
         warn_of_open_trial(env, &client).await;
         return Ok(ExitStatus::Success);
     }
@@ -116,13 +109,7 @@ pub(crate) async fn create(
     let created = client.write(permit, &trial(duration, changes, named)).await?;
     let State { name, revision, .. } = State::read(&created);
 
-    Ok(Started {
-        name,
-        named,
-        revision: revision.parse().unwrap_or(u64::MAX),
-        duration,
-        objects: changes.len(),
-    })
+    Ok(Started { name, named, revision: revision.parse().unwrap_or(u64::MAX), duration })
 }
 
 /// Reports the error of the request that should start a trial.
@@ -191,12 +178,8 @@ pub(crate) async fn follow(
     Ok(report(env, client, &trial, ended).await)
 }
 
-fn announce(env: &mut Environment, Started { name, duration, objects, .. }: &Started, nodes: &Nodes) {
-    let seconds = duration.as_secs();
-    env.console.say_either(
-        &format!("Trial {name}: {}, {}. All return in {seconds}s.\n", count(*objects), nodes.summary()),
-        format!("Trial {name} is {}.\n", nodes.for_people()),
-    );
+fn announce(env: &mut Environment, Started { name, .. }: &Started, nodes: &Nodes) {
+    env.console.say(format!("Trial {name} is {}.\n", nodes.summary()));
 }
 
 /// Says how much time is left, and which new login proves that the change is safe.
@@ -208,7 +191,7 @@ fn say_how_to_keep(
     risk: &Risk,
 ) {
     if flags.detach || !flags.probe.is_empty() {
-        env.console.say_either("", format!("{}\n", trial.countdown()));
+        env.console.say(format!("{}\n", trial.countdown()));
     }
 
     let name = trial.name();
@@ -222,8 +205,7 @@ fn say_how_to_keep(
     if flags.detach || client.is_ssh_session() {
         // A user with one terminal would press Ctrl-C to log in again, and so revert the change.
         let login = if endangered.is_some() { "log in there" } else { "log in" };
-        env.console.say_either(
-            &format!("To keep the change, run `appliance ctl trial confirm {name}` after a new login.\n"),
+        env.console.say(
             Message::from(format!("To keep it, open a second terminal, {login}, and run: "))
                 .ctl(format!("trial confirm {name}"))
                 .then("\n"),
@@ -267,10 +249,7 @@ fn check_decision(env: &Environment, client: &Client, flags: &TrialFlags) -> Res
 }
 
 fn outside_of_ssh() -> Message {
-    Message::default().either(
-        "the change would be a trial, but this is no SSH session, so your confirmation would not prove that you can still log in: add \
-         --at-console if you are at the console of this host, or run the command on another machine with --kubeconfig. `undo` and \
-         `rollback` also have --now, which needs no trial; nothing was changed",
+    Message::from(
         "nothing was changed, because the change would be a trial. A trial checks that you can still log in, but this is no SSH \
          session. To start it anyway, add --at-console if you are at the console of this host, or run the command on another machine \
          with --kubeconfig",

@@ -14,13 +14,13 @@ use super::state::State;
 use super::watch::{self, Watch};
 use crate::client::Client;
 use crate::environment::Environment;
-use crate::facts::impact::{flow_count, flow_lines};
+use crate::facts::denied_flows::{flow_count, flow_lines};
 use crate::write::gate::PARTS_OF_TRIAL;
 
 /// Time limit for a query. The hosts have three seconds for their answers.
 const TIME_LIMIT: Duration = Duration::from_secs(4);
 
-/// Asks the node for these flows. `None` if the node is older, or does not answer in time.
+/// Asks the node for these flows. `None` if it does not answer in time.
 pub(super) async fn find(client: &Client, trial: &State) -> Option<TrafficStatus> {
     let request = ImpactRequest::denied_flows(&trial.name);
     Some(timeout(time_limit(trial), client.query(&request)).await.ok()?.ok()?.flows)
@@ -46,12 +46,10 @@ fn time_limit(trial: &State) -> Duration {
     TIME_LIMIT.min(trial.spec.duration() / PARTS_OF_TRIAL)
 }
 
-/// Prints a warning for each of the first flows, unless a terminal already shows them. Returns whether there are any.
+/// Prints a warning for each of the first flows, unless the warning about a lock-out has named them. Returns whether there are any.
 pub(super) fn warn(env: &mut Environment, flows: Option<&TrafficStatus>) -> bool {
     let Some(flows) = flows.filter(|flows| flow_count(flows) > 0) else { return false };
-    if env.console.screen().is_some()
-        && are_closed_logins(flows, &env.console.outcome().record().closed_logins)
-    {
+    if are_closed_logins(flows, &env.console.outcome().record().closed_logins) {
         return true;
     }
 
@@ -60,7 +58,7 @@ pub(super) fn warn(env: &mut Environment, flows: Option<&TrafficStatus>) -> bool
         count => format!("{count} flows that worked before the trial are"),
     };
     env.console.warn(format!("{count} denied now"));
-    for line in flow_lines(flows) {
+    for line in flow_lines(flows, env.clock()) {
         env.console.warn(format!("  {line}"));
     }
     true

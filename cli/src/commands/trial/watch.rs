@@ -69,7 +69,7 @@ impl<'a> Watch<'a> {
     pub(super) async fn news(&mut self, trial: &RunningTrial<'_>) -> Vec<Message> {
         // The query that meets the end of the trial fails too, so a single failure is no news.
         let mut failures = 0;
-        while !self.client.has_older_node() {
+        loop {
             let observation = self.next().await;
             failures = if observation.is_ok() { 0 } else { failures + 1 };
 
@@ -90,7 +90,7 @@ impl<'a> Watch<'a> {
                 return lines;
             }
         }
-        // No more news can come, because the trial is over, or because an older node cannot report stopped connections.
+        // No more news can come, because the trial is over.
         std::future::pending().await
     }
 
@@ -134,7 +134,7 @@ impl<'a> Watch<'a> {
         let impact = response.map_err(|_| "the node has not answered in time")?;
 
         let impact = impact.map_err(|error| CommandError::from(error).message)?;
-        impact.stopped_working.ok_or_else(|| "the node has an older version, or the trial has ended".into())
+        impact.stopped_working.ok_or_else(|| "the trial has ended".into())
     }
 
     /// The lines about the stopped connections and the unknown hosts that no earlier call has returned.
@@ -162,9 +162,9 @@ impl<'a> Watch<'a> {
         lines
     }
 
-    /// Only the first failure gets a line. An older node does not know the query, which is no failure.
+    /// Only the first failure gets a line.
     pub(super) fn lines_about_failure(&mut self, why: Message) -> Vec<Message> {
-        if self.has_printed_failure || self.client.has_older_node() {
+        if self.has_printed_failure {
             return Vec::new();
         }
 

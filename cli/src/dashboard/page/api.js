@@ -41,8 +41,8 @@ import { hostReasons } from './format.js';
  */
 /** @typedef {{policies: Policy[], total: number, staged: number, tiers: Tier[]}} RuleUsage */
 /**
- * A change in the words of `history`. `lineCount` includes the lines that a list leaves out. With `isShortened`, an older node has left out more.
- * @typedef {{name: string, time: string, author: string, person: string, reason: string, lines: Part[][], lineCount: number, isShortened: boolean}} Entry
+ * A change in the words of `history`. `lineCount` includes the lines that a list leaves out.
+ * @typedef {{name: string, time: string, author: string, person: string, reason: string, lines: Part[][], lineCount: number}} Entry
  */
 /** @typedef {{kind: 'Equal' | 'Removed' | 'Added' | 'Omitted', text: string}} Line */
 /**

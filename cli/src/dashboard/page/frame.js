@@ -11,7 +11,7 @@ import { message, summary } from './text.js';
 import { followPlan, planLines } from './trial_plan.js';
 
 /** @typedef {Member & {icon: Icon, text: string}} Host */
-/** @typedef {Pick<Change, 'objects' | 'hosts' | 'namedCauses'> & {entry: Pick<Change['entry'], 'lines' | 'lineCount' | 'isShortened'>}} TriedChange */
+/** @typedef {Pick<Change, 'objects' | 'hosts' | 'namedCauses'> & {entry: Pick<Change['entry'], 'lines' | 'lineCount'>}} TriedChange */
 /** @typedef {{name: string, author: string, reason: string, seconds: number, ends: number, change: TriedChange}} Trial */
 /** @typedef {{confirmsTrials: boolean, earlierTrial: string | null, services: string[]}} Facts What `appliance dashboard` knows about itself. */
 /** @typedef {{userInfo: {username: string, groups: string[]}}} Identity */
@@ -29,7 +29,7 @@ const STOPPED_MAX = 2;
 const COMMANDS_MAX = 3;
 
 /** The notice of a trial must appear even if its commands cannot be read. */
-const UNKNOWN_CHANGE = { entry: { lines: [[{ text: 'a change whose commands are not known' }]], lineCount: 1, isShortened: false }, objects: [], hosts: [], namedCauses: [] };
+const UNKNOWN_CHANGE = { entry: { lines: [[{ text: 'a change whose commands are not known' }]], lineCount: 1 }, objects: [], hosts: [], namedCauses: [] };
 
 /** @type {Record<string, {icon: Icon, text: string}>} */
 const PROTECTION = {

@@ -9,7 +9,7 @@ import { unknownTraffic, whereKnown } from './unknown.js';
 
 /** @typedef {{sign: string, port: string, program: string, now: string, afterwards: string, loses: string}} PlanRow */
 /** @typedef {{title: string, rows: PlanRow[], unchanged: string, unknown: string[]}} PlanTable */
-/** @typedef {{tables: PlanTable[], text: string}} ShownPlan An older node sends no plan, so `text` has its impact as `ctl` prints it. */
+/** @typedef {{tables: PlanTable[]}} ShownPlan */
 /** @typedef {{shown: ShownPlan, tests: {test: string, case: number}[] | null, needsTrial?: string[] | null}} Impact */
 /** @typedef {{impact: Impact | null, needsAdmin: boolean}} Effects There is no impact if nothing would be written. */
 
@@ -27,9 +27,7 @@ const COLUMNS = [
  * @param {Impact} impact
  * @returns {Content}
  */
-export function plan({ shown: { tables, text }, tests }) {
-  if (text) return h('pre', text);
-
+export function plan({ shown: { tables }, tests }) {
   return [tables.length > 0 ? tables.map(planTable) : h('p.lead', 'This change opens and closes nothing.'), failedTests(tests)];
 }
 

@@ -19,13 +19,13 @@ export const spans = parts => parts.map(({ text, style = '' }) => (style === 'Co
 
 /**
  * The first commands of a change.
- * @param {Pick<Entry, 'lines' | 'lineCount' | 'isShortened'>} entry
+ * @param {Pick<Entry, 'lines' | 'lineCount'>} entry
  * @returns {Content}
  */
-export function summary({ lines, lineCount, isShortened }, limit = 1) {
+export function summary({ lines, lineCount }, limit = 1) {
   const listed = lines.slice(0, limit).map((line, index) => [index > 0 && '; ', spans(line)]);
 
-  return [listed, lineCount > listed.length && ` and ${isShortened ? 'at least ' : ''}${lineCount - listed.length} more`];
+  return [listed, lineCount > listed.length && ` and ${lineCount - listed.length} more`];
 }
 
 /**

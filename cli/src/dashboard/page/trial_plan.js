@@ -41,8 +41,7 @@ export function planLines(trial) {
   if (last?.trial !== trial) return line('What it opens and closes is not known yet.');
   if (last.effects instanceof Error) return line('What it opens and closes is not known: ', message(last.effects.message));
 
-  const { tables = [], text } = last.effects.impact?.shown ?? {};
-  if (text) return line('“Review” shows what it opens and closes.');
+  const tables = last.effects.impact?.shown.tables ?? [];
   if (tables.length === 0) return line('It opens and closes nothing.');
 
   const rows = tables.flatMap(({ title, rows }) => rows.map(row => rowLine(title, row)));

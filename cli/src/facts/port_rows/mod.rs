@@ -22,6 +22,7 @@ use appliance_resources::packet::origin::Reference;
 use appliance_resources::packet::{ICMP, TCP, UDP, WITH_PORTS};
 use serde::Serialize;
 
+use super::detail::Detail;
 use super::forward_rows::{Forwards, is_forward, is_whole_address};
 use super::reason::{Reason, groups, incoming_rules};
 
@@ -60,7 +61,7 @@ pub(crate) enum PortState {
 struct Reader<'a> {
     host: &'a HostExposure,
     table: &'a AccessTable,
-    is_wide: bool,
+    detail: Detail,
     is_unprotected: bool,
     /// The listed rules of the host, by their policy.
     rules: BTreeMap<&'a Reference, Vec<&'a RuleExposure>>,
@@ -71,9 +72,9 @@ struct Reader<'a> {
     has_open_rest: bool,
 }
 
-/// The rows of a host, sorted by port. With `is_wide`, no list is shortened, and TCP and UDP keep separate rows.
-pub(crate) fn of<'a>(host: &'a HostExposure, table: &'a AccessTable, is_wide: bool) -> Vec<PortRow<'a>> {
-    let reader = Reader::new(host, table, is_wide);
+/// The rows of a host, sorted by port. In the wide view, TCP and UDP keep separate rows.
+pub(crate) fn of<'a>(host: &'a HostExposure, table: &'a AccessTable, detail: Detail) -> Vec<PortRow<'a>> {
+    let reader = Reader::new(host, table, detail);
 
     let mut rows =
         Vec::from_iter(incoming(table).filter(|row| reader.is_listed(row)).map(|row| reader.row(row)));
@@ -88,7 +89,7 @@ pub(crate) fn of<'a>(host: &'a HostExposure, table: &'a AccessTable, is_wide: bo
     }
 
     rows.compact_sort_by_key(|row| row.position);
-    if !is_wide {
+    if !detail.is_wide() {
         rows.dedup_by(|next, row| row.absorb_udp(next));
     }
     rows
@@ -96,9 +97,9 @@ pub(crate) fn of<'a>(host: &'a HostExposure, table: &'a AccessTable, is_wide: bo
 
 /// The rows about one port, for `status PORT`. `port` is the type of an ICMP message, and 0 for a protocol without ports. A host with an
 /// access table gets at least one row.
-pub(crate) fn of_port(host: &HostExposure, protocol: u8, port: u16, is_wide: bool) -> Vec<PortRow<'_>> {
+pub(crate) fn of_port(host: &HostExposure, protocol: u8, port: u16, detail: Detail) -> Vec<PortRow<'_>> {
     let Some(table) = &host.access else { return Vec::new() };
-    let reader = Reader::new(host, table, is_wide);
+    let reader = Reader::new(host, table, detail);
     let name = match protocol {
         ICMP => Ports::Ping,
         _ if WITH_PORTS.contains(&protocol) => Ports::Range { protocol, first: port, last: port },
@@ -124,8 +125,7 @@ pub(crate) fn of_port(host: &HostExposure, protocol: u8, port: u16, is_wide: boo
     // A user often asks about a port because a rule for it has no effect, so such rules are shown too.
     let is_idle_rule =
         |row: &PortRow<'_>| row.state == PortState::Idle && row.first_port == Some((protocol, port));
-    let lists_everything = true;
-    rows.extend(of(host, table, lists_everything).into_iter().filter(is_idle_rule));
+    rows.extend(of(host, table, Detail::Wide).into_iter().filter(is_idle_rule));
     rows
 }
 
@@ -176,7 +176,7 @@ pub(super) fn is_of_cluster(host: &HostExposure, row: &AccessRow) -> bool {
 }
 
 impl<'a> Reader<'a> {
-    fn new(host: &'a HostExposure, table: &'a AccessTable, is_wide: bool) -> Reader<'a> {
+    fn new(host: &'a HostExposure, table: &'a AccessTable, detail: Detail) -> Reader<'a> {
         let mut rules: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for listed in host.exposure.endpoints.iter().flat_map(|endpoint| &endpoint.rules) {
             rules.entry(&listed.policy).or_default().push(listed);
@@ -188,7 +188,7 @@ impl<'a> Reader<'a> {
         let general = rest().flat_map(causes).collect();
         let has_open_rest = rest().any(|row| !row.access.admitted.is_nobody() && !is_published(row));
         let is_unprotected = host.state().is_unprotected();
-        Reader { host, table, is_wide, is_unprotected, rules, forwards, general, has_open_rest }
+        Reader { host, table, detail, is_unprotected, rules, forwards, general, has_open_rest }
     }
 
     /// Whether a row is shown. A closed port that neither a program nor a rule uses is left out, unless all other ports are open: it would
@@ -232,7 +232,7 @@ impl<'a> Reader<'a> {
     }
 
     fn text(&self, value: &impl std::fmt::Display) -> String {
-        if self.is_wide { format!("{value:#}") } else { value.to_string() }
+        self.detail.text(value)
     }
 
     fn clients(&self, row: &AccessRow) -> String {

@@ -7,7 +7,7 @@ use super::*;
 use crate::console::Screens;
 use crate::views::screen::Screen;
 
-const SCREEN: Screen = Screen { width: 80, has_colour: false, has_unicode: true };
+const SCREEN: Screen = Screen { width: 80, has_colour: false, has_unicode: true, is_plain: false };
 
 const TERMS_OF_RAFT: [&str; 9] =
     ["voter", "leader", "learner", "replica", "quorum", "term ", "revision", "lags", "feature level"];
@@ -20,7 +20,7 @@ fn view(mut status: Value, command: &str) -> String {
 
     let node = TestNode::new();
     node.answers("GET /cluster/status", 200, status);
-    node.ctl_in(command, "", |env| env.console.screens = Screens { out: Some(SCREEN), err: SCREEN }).out
+    node.ctl_in(command, "", |env| env.console.screens = Screens { out: SCREEN, err: SCREEN }).out
 }
 
 /// The healthy cluster with one change.

@@ -5,6 +5,7 @@
 mod recorded_node;
 
 use expect_test::expect_file;
+use regex_lite::Regex;
 use serde_json::Value;
 
 use super::CommandResult;
@@ -39,7 +40,7 @@ fn check(situation: &str) {
 }
 
 fn terminal(width: usize) -> Screen {
-    Screen { width, has_colour: false, has_unicode: true }
+    Screen { width, has_colour: false, has_unicode: true, is_plain: false }
 }
 
 fn entry(line: &str, CommandResult { status, out, err }: CommandResult) -> String {
@@ -129,6 +130,29 @@ fn views_fit_each_width() {
                 let fits = line.chars().count() <= width || (width < 200 && line.contains(UNBREAKABLE));
                 assert!(fits, "this line of `{command}` is wider than {width} columns: {line}");
             }
+        }
+    }
+}
+
+/// Only the times differ, so the test masks them. `suggest` prints a manifest in a pipe, and a long list is shortened on a terminal.
+#[test]
+fn pipe_gets_the_words_of_the_terminal() {
+    let time = Regex::new(r"(ends )?(in|at|for|until) (\d+ (s|min|h|d)\b|20\S+Z)|\d+ (s|min|h|d)\b( ago| left)?|20\d\d-\S+Z|\bnow\b").unwrap();
+    let words =
+        |text: String| Vec::from_iter(time.replace_all(&text, "").split_whitespace().map(str::to_owned));
+    let wide_terminal = Screen { is_plain: false, ..Screen::PLAIN };
+
+    for situation in ["new-host", "rules", "plans", "nat", "trial", "host-down"] {
+        let node = RecordedNode::start(situation);
+        for line in node.commands().iter().filter(|line| !line.starts_with("suggest")) {
+            let [piped, shown] = [None, Some(wide_terminal)].map(|screen| node.run(line, screen));
+
+            assert!(!piped.out.contains(" ago"), "{line} has a relative time in a pipe: {}", piped.out);
+            assert_eq!(
+                (piped.status, words(piped.out)),
+                (shown.status, words(shown.out)),
+                "{situation}: {line}"
+            );
         }
     }
 }

@@ -85,7 +85,8 @@ impl RecordedNode {
         let mut env = Environment::captured(&args, "", OFFLINE, self.recording.now);
         env.words = [vec!["appliance".to_owned()], typed].concat();
         env.console.terminal = screen.is_some();
-        env.console.screens = Screens { out: screen, err: screen.unwrap_or(Screen::PLAIN) };
+        let screen = screen.unwrap_or(Screen::PLAIN);
+        env.console.screens = Screens { out: screen, err: screen };
 
         let status = crate::execute(args, &mut env);
         let (out, err) = env.console.take();

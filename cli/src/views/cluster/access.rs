@@ -1,21 +1,20 @@
 //! The views of `token list`, `credential list` and `ca status`, which show what admits hosts and users to the cluster.
 
 use appliance_protocol::ca::CaStatus;
-use appliance_protocol::credentials::{CredentialInfo, TokenInfo};
+use appliance_protocol::credentials::{CredentialInfo, CredentialKind, TokenInfo, unrecorded_note};
 use appliance_resources::Message;
-use appliance_resources::expiry::Time;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 
+use crate::facts::clock::Clock;
 use crate::facts::{ca, token};
 use crate::views::page::{INDENT, Page, Span};
 use crate::views::screen::{Mark, Screen, Tone};
 use crate::views::table::{Cell, cell, plain};
-use crate::views::words::left;
 
 /// The length of `2027-01-03` at the beginning of a time.
 const DATE_LENGTH: usize = 10;
 
-pub(crate) fn tokens(screen: Screen, tokens: &[TokenInfo], now: Time) -> Page {
+pub(crate) fn tokens(screen: Screen, tokens: &[TokenInfo], clock: Clock, is_wide: bool) -> Page {
     let mut page = Page::new(screen);
     if tokens.is_empty() {
         page.message(
@@ -28,7 +27,12 @@ pub(crate) fn tokens(screen: Screen, tokens: &[TokenInfo], now: Time) -> Page {
 
     let row = |info: &TokenInfo| {
         let uses = info.uses_left.map_or_else(|| "any".to_owned(), |uses| uses.to_string());
-        vec![cell(&info.id, Tone::Strong), plain(end(&info.expires, now)), plain(uses), details(info)]
+        vec![
+            cell(&info.id, Tone::Strong),
+            plain(end(&info.expires, clock)),
+            plain(uses),
+            details(info, is_wide),
+        ]
     };
     page.table(&["TOKEN", "ENDS", "USES LEFT", "DETAILS"], &Vec::from_iter(tokens.iter().map(row)));
 
@@ -38,7 +42,7 @@ pub(crate) fn tokens(screen: Screen, tokens: &[TokenInfo], now: Time) -> Page {
 }
 
 /// What a host gets from a token, and who has used it.
-fn details(info: &TokenInfo) -> Cell {
+fn details(info: &TokenInfo, is_wide: bool) -> Cell {
     let mut details = match info.restricted {
         true => cell("restricted", Tone::Plain),
         false => cell("administers all hosts", Tone::Warning),
@@ -49,6 +53,9 @@ fn details(info: &TokenInfo) -> Cell {
     if !info.used_by.is_empty() {
         remarks.push(format!("used by {}", first_names(&info.used_by, NAMED_MAX)));
     }
+    if is_wide {
+        remarks.push(format!("created by {}", info.created_by));
+    }
     if !info.description.is_empty() {
         remarks.push(format!("\"{}\"", info.description));
     }
@@ -58,32 +65,34 @@ fn details(info: &TokenInfo) -> Cell {
     details
 }
 
-pub(crate) fn credentials(screen: Screen, credentials: &[CredentialInfo], now: Time) -> Page {
+pub(crate) fn credentials(
+    screen: Screen,
+    credentials: &[CredentialInfo],
+    clock: Clock,
+    is_wide: bool,
+) -> Page {
     let mut page = Page::new(screen);
 
     if credentials.is_empty() {
         let text = Message::from("No user has a credential. To create one: ").ctl("kubeconfig --role viewer");
         page.message(0, text, Tone::Plain);
     } else {
-        let row = |CredentialInfo { id, user, role, expires, created_by, .. }: &CredentialInfo| {
-            vec![
-                cell(id, Tone::Strong),
-                plain(user),
-                plain(role),
-                plain(end(expires, now)),
-                plain(created_by),
-            ]
+        let row = |CredentialInfo { id, kind, user, role, created, expires, created_by }: &CredentialInfo| {
+            let kind =
+                if matches!(kind, Some(CredentialKind::Certificate)) { "certificate" } else { "token" };
+            let cells = [user, role, &end(expires, clock), created_by, created, kind].map(plain);
+            Vec::from_iter([cell(id, Tone::Strong)].into_iter().chain(cells))
         };
-        page.table(
-            &["ID", "USER", "ROLE", "ENDS", "CREATED BY"],
-            &Vec::from_iter(credentials.iter().map(row)),
-        );
+        // The table has no column for a cell without a heading.
+        let headings = ["ID", "USER", "ROLE", "ENDS", "CREATED BY", "CREATED", "KIND"];
+        page.table(&headings[..if is_wide { 7 } else { 5 }], &Vec::from_iter(credentials.iter().map(row)));
 
         page.separate();
         page.message(INDENT, Message::from("To end one now: ").ctl("credential revoke ID"), Tone::Faint);
     }
 
-    let text = "Root on an unrestricted host needs no credential. -o wide says what else this list can lack.";
+    let rest = if is_wide { unrecorded_note() } else { "-o wide says what else this list can lack.".into() };
+    let text = Message::from("Root on an unrestricted host needs no credential. ").then(rest);
     page.message(if credentials.is_empty() { 0 } else { INDENT }, text, Tone::Faint);
     page
 }
@@ -115,8 +124,8 @@ pub(crate) fn authority(screen: Screen, status: &CaStatus) -> Page {
     page
 }
 
-/// An expiry time as `in 2 h`. It is the time itself if that has passed, or if the clock of this machine is not set.
-fn end(time: &str, now: Time) -> String {
-    let left = time.parse().ok().and_then(|end| left(end, now));
+/// An expiry time as `in 2 h`. It is the time itself if the clock does not give a remaining time.
+fn end(time: &str, clock: Clock) -> String {
+    let left = time.parse().ok().and_then(|end| clock.left(end));
     left.map_or_else(|| time.to_owned(), |left| format!("in {left}"))
 }

@@ -1,23 +1,26 @@
 //! The views of `cluster status`, `cluster check` and `node status`: whether the cluster is healthy, and what to do if it is not.
 
+use appliance_protocol::problem::Problem;
 use appliance_protocol::status::{ClusterStatus, MemberRole};
 use appliance_resources::Message;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 
 use super::members;
+use crate::facts::clock::Clock;
 use crate::views::page::{INDENT, Page, Span};
 use crate::views::screen::{Mark, Screen, Tone};
 use crate::views::words::many;
 
-/// Above this number the headline says only "many problems", because a longer list has been shortened.
-const PROBLEMS_COUNTED_MAX: usize = 20;
+/// Upper limit for the problems on a terminal.
+const PROBLEMS_MAX: usize = 20;
 
 /// The view of `cluster status`. `problems` are those that `cluster check` finds. `notes` are facts that the operator may have intended.
 pub(crate) fn status(
     screen: Screen,
     status: &ClusterStatus,
-    problems: &[Message],
+    problems: &[Problem],
     notes: &[Message],
+    clock: Clock,
 ) -> Page {
     let mut page = Page::new(screen);
     headline(&mut page, status, problems);
@@ -26,7 +29,7 @@ pub(crate) fn status(
     if !status.is_removed() {
         members::failures(&mut page, status);
         page.separate();
-        members::table(&mut page, status, members::Rows::Summary);
+        members::table(&mut page, status, members::Rows::Summary, clock);
     }
 
     what_to_do(&mut page, problems);
@@ -39,7 +42,7 @@ pub(crate) fn status(
     page
 }
 
-pub(crate) fn check(screen: Screen, status: &ClusterStatus, problems: &[Message]) -> Page {
+pub(crate) fn check(screen: Screen, status: &ClusterStatus, problems: &[Problem]) -> Page {
     let mut page = Page::new(screen);
 
     headline(&mut page, status, problems);
@@ -48,7 +51,7 @@ pub(crate) fn check(screen: Screen, status: &ClusterStatus, problems: &[Message]
 }
 
 /// The view of `node status`: the node that has responded, and then the health of its cluster.
-pub(crate) fn node(screen: Screen, status: &ClusterStatus, problems: &[Message]) -> Page {
+pub(crate) fn node(screen: Screen, status: &ClusterStatus, problems: &[Problem]) -> Page {
     let mut page = Page::new(screen);
     let name = status.answering_name();
     let mark = if status.quorum && problems.is_empty() { Mark::Protected } else { Mark::Attention };
@@ -68,7 +71,7 @@ pub(crate) fn node(screen: Screen, status: &ClusterStatus, problems: &[Message])
     page
 }
 
-fn headline(page: &mut Page, status: &ClusterStatus, problems: &[Message]) {
+fn headline(page: &mut Page, status: &ClusterStatus, problems: &[Problem]) {
     let name = status.answering_name();
     let hosts = status.members.iter().filter(|member| member.role != MemberRole::Removed).count();
 
@@ -78,8 +81,6 @@ fn headline(page: &mut Page, status: &ClusterStatus, problems: &[Message]) {
         (Mark::Bad, format!("{name} has no contact with the cluster"))
     } else if !status.quorum {
         (Mark::Bad, format!("The rules cannot be changed from {name} now"))
-    } else if problems.len() > PROBLEMS_COUNTED_MAX {
-        (Mark::Attention, "The cluster works, but has many problems".to_owned())
     } else if !problems.is_empty() {
         (
             Mark::Attention,
@@ -102,14 +103,19 @@ fn doubtful_hosts(status: &ClusterStatus) -> Option<String> {
     Some(first_names(names, NAMED_MAX)).filter(|names| !names.is_empty())
 }
 
-fn what_to_do(page: &mut Page, problems: &[Message]) {
+fn what_to_do(page: &mut Page, problems: &[Problem]) {
     if problems.is_empty() {
         return;
     }
 
     page.separate();
     page.paragraph(INDENT, &[Span::new("WHAT TO DO", Tone::Faint)]);
-    for problem in problems {
-        page.message(INDENT, Message::from("- ").then(problem), Tone::Plain);
+    let limit = page.screen().detail(false).limit(PROBLEMS_MAX);
+    for problem in problems.iter().take(limit) {
+        page.message(INDENT, Message::from("- ").then(&problem.text), Tone::Plain);
+    }
+    if problems.len() > limit {
+        let more = Message::from(format!("- {} more; to see them all: ", problems.len() - limit));
+        page.message(INDENT, more.ctl("cluster check -o plain"), Tone::Plain);
     }
 }

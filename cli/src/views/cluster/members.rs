@@ -6,10 +6,11 @@ use appliance_protocol::status::{ClusterStatus, MemberRole, MemberStatus};
 use appliance_resources::Message;
 use appliance_resources::host::state::{GapKind, Protection};
 
+use crate::facts::clock::Clock;
 use crate::views::page::{INDENT, Page, Span};
 use crate::views::screen::{Mark, Screen, Tone};
 use crate::views::table::{Cell, cell, plain};
-use crate::views::words::{duration, many};
+use crate::views::words::many;
 use crate::views::{hosts, status};
 
 /// If more replicas than this have no problem, the summary only counts them.
@@ -23,9 +24,9 @@ pub(super) enum Rows {
     Summary,
 }
 
-pub(crate) fn render(screen: Screen, status: &ClusterStatus) -> Page {
+pub(crate) fn render(screen: Screen, status: &ClusterStatus, clock: Clock) -> Page {
     let mut page = Page::new(screen);
-    table(&mut page, status, Rows::All);
+    table(&mut page, status, Rows::All, clock);
 
     page.separate();
     if status.is_removed() {
@@ -96,17 +97,18 @@ pub(super) fn failures(page: &mut Page, status: &ClusterStatus) {
     page.message(INDENT, text, Tone::Plain);
 }
 
-pub(super) fn table(page: &mut Page, status: &ClusterStatus, wanted: Rows) {
+pub(super) fn table(page: &mut Page, status: &ClusterStatus, wanted: Rows, clock: Clock) {
     let is_well = |member: &&MemberStatus| {
         member.role == MemberRole::Replica
             && status.is_reachable(member)
             && state(member).0 == Mark::Protected
     };
     let well = status.members.iter().filter(is_well).count();
-    let hides_well_replicas = wanted == Rows::Summary && well > REPLICAS_LISTED_MAX;
+    let hides_well_replicas =
+        wanted == Rows::Summary && well > page.screen().detail(false).limit(REPLICAS_LISTED_MAX);
 
     let listed = status.members.iter().filter(|member| !(hides_well_replicas && is_well(member)));
-    let mut rows = Vec::from_iter(listed.map(|member| row(page, status, member)));
+    let mut rows = Vec::from_iter(listed.map(|member| row(page, status, member, clock)));
 
     let absent = BTreeSet::from_iter(status.not_returned.iter().map(|host| &host.name));
     for name in absent {
@@ -135,7 +137,7 @@ pub(super) fn state(member: &MemberStatus) -> (Mark, &'static str) {
     status::state(member.host_state.as_ref().map_or(Protection::Unknown, |state| state.protection))
 }
 
-fn row(page: &Page, status: &ClusterStatus, member: &MemberStatus) -> Vec<Cell> {
+fn row(page: &Page, status: &ClusterStatus, member: &MemberStatus, clock: Clock) -> Vec<Cell> {
     // The last report of a silent host can be out of date.
     let (mark, word) = if status.is_reachable(member) { state(member) } else { (Mark::Attention, "unknown") };
 
@@ -151,7 +153,7 @@ fn row(page: &Page, status: &ClusterStatus, member: &MemberStatus) -> Vec<Cell> 
         _ if status.is_answering(member) => plain("this host"),
         _ if member.reachable => plain("now"),
         _ if status.is_uninformed() => cell("not known", Tone::Warning),
-        Some(milliseconds) => cell(format!("{} ago", duration(milliseconds / 1_000)), Tone::Bad),
+        Some(milliseconds) => cell(clock.ago(milliseconds / 1_000), Tone::Bad),
         None => cell("no answer", Tone::Bad),
     };
 

@@ -39,8 +39,6 @@ struct Finding {
     risk: Risk,
     warnings: Vec<CommandWarning>,
     closed_logins: Vec<Login>,
-    /// Whether the operator must be told how to take the change back.
-    needs_way_back: bool,
 }
 
 /// The addresses whose logins the node checks. Only the entries that contain one of them matter in a long list.
@@ -269,7 +267,9 @@ async fn ask_for_risk(client: &Client, change: ImpactRequest) -> Result<Finding,
     let mut finding = Finding::of(ask(client, change, flags).await?);
     // Only the warnings about a lock-out or about the check itself are kept. With an unknown risk, all are kept.
     if finding.risk != Risk::Unknown {
-        finding.warnings.retain(|warning| is_cut_off(warning) || warning.reason == WarningReason::NotChecked);
+        finding.warnings.retain(|warning| {
+            matches!(warning.reason, WarningReason::CutsOffOperator | WarningReason::NotChecked)
+        });
     }
     Ok(finding)
 }
@@ -287,23 +287,11 @@ pub(super) async fn within<T>(
 }
 
 impl Finding {
-    const NONE: Finding =
-        Finding { risk: Risk::None, warnings: Vec::new(), closed_logins: Vec::new(), needs_way_back: false };
+    const NONE: Finding = Finding { risk: Risk::None, warnings: Vec::new(), closed_logins: Vec::new() };
 
-    /// Converts the node's response. An older node sends no risk, so the risk is then derived from its warnings or its closed logins.
-    fn of(LoginCheck { closed_logins, mut warnings, risk, .. }: LoginCheck) -> Finding {
-        if warnings.is_empty() {
-            warnings.extend(warning_of(&closed_logins));
-        }
-
-        // The warning of an older node has its own advice.
-        let needs_way_back = matches!(risk, Some(Risk::CutsOffOperator { .. }));
-        let risk = match risk {
-            Some(risk) => risk,
-            None if warnings.iter().any(is_cut_off) => Risk::CutsOffOperator { other_hosts: BTreeSet::new() },
-            None => Risk::None,
-        };
-        Finding { risk, warnings, closed_logins, needs_way_back }
+    fn of(LoginCheck { closed_logins, warnings, risk, .. }: LoginCheck) -> Finding {
+        // A check that gives no result is not a safe one.
+        Finding { risk: risk.unwrap_or(Risk::Unknown), warnings, closed_logins }
     }
 
     fn unknown(why: impl Into<Message>) -> Finding {
@@ -320,28 +308,9 @@ impl Finding {
         let outcome = env.console.outcome();
         let mut record = outcome.record();
         record.closed_logins = self.closed_logins;
-        record.needs_way_back = self.needs_way_back;
+        record.needs_way_back = matches!(self.risk, Risk::CutsOffOperator { .. });
         self.risk
     }
-}
-
-fn is_cut_off(warning: &CommandWarning) -> bool {
-    warning.reason == WarningReason::CutsOffOperator
-}
-
-/// The warning for the logins that an older node has found.
-fn warning_of(closed_logins: &[Login]) -> Option<CommandWarning> {
-    let first = closed_logins.first()?;
-
-    let of_client = closed_logins.iter().filter(|login| login.from == first.from);
-    let servers: Vec<String> = of_client.map(|login| login.to.to_string()).collect();
-    let client = first.from.as_ref().map(|from| format!(" for your address {from}")).unwrap_or_default();
-    let message = format!(
-        "this change closes SSH at {}{client}, so it can lock you out. Keep SSH open with `protect --ssh-from`, or \
-         with a rule",
-        servers.join(", ")
-    );
-    Some(CommandWarning::new(WarningReason::CutsOffOperator, message))
 }
 
 impl CheckedAddresses {

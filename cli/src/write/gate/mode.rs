@@ -126,7 +126,7 @@ impl Session {
 
         Session {
             is_ssh_on_host: has_ssh_session,
-            is_terminal: has_terminal && !env.console.collects_output(),
+            is_terminal: has_terminal && !env.console.is_json(),
             is_ssh_terminal: has_terminal && has_ssh_session,
         }
     }

@@ -1,16 +1,15 @@
 //! The gate for changes that cannot be a trial, such as a join or the removal of a member. A command examines its change with one of the
 //! `Untried::of_…` functions, and gets its permit from `Untried::pass`.
 //!
-//! A person sees the plan first, and is asked if the change can lock them out or takes access away. A script gets the same facts as
-//! warnings, and is not stopped by them.
+//! The plan is shown first. A person is asked if the change can lock them out or takes access away, but a script is not stopped.
 
 use std::time::Duration;
 
 use appliance_protocol::admin_plan::{AdminChange, AdminPlan};
 use appliance_protocol::queries::login_check::{LoginCheck, Risk};
 use appliance_protocol::queries::plan::Plan;
+use appliance_resources::Message;
 use appliance_resources::command::{CommandWarning, WarningReason};
-use appliance_resources::{FailureCause, Message};
 
 use super::{Checked, Session, danger, login_check};
 use crate::client::Client;
@@ -33,9 +32,7 @@ pub(crate) struct Untried {
     takes_access: bool,
     session: Session,
     /// Whether the plan has covered all hosts whose rules change.
-    is_complete: bool,
-    /// Whether a person has seen such a complete plan of a command for the cluster.
-    pub(crate) has_shown_plan: bool,
+    pub(crate) is_complete: bool,
 }
 
 /// When the operator is asked.
@@ -63,9 +60,6 @@ impl Untried {
     pub(crate) async fn of_cluster(env: &mut Environment, client: &Client, change: AdminChange) -> Untried {
         let session = Session::of(env, client);
 
-        // A script gets the warnings about the ports of a new member after its join.
-        let reports_later = env.console.screen().is_none() && matches!(change, AdminChange::Join(_));
-
         let activity = client.progress().begin("asking the hosts whom the change affects");
         let response = login_check::within(TIME_LIMIT, client.query(&change)).await;
         drop(activity);
@@ -77,9 +71,6 @@ impl Untried {
             Err(error) => unknown(why_unknown(error), client.knows_ssh()),
         };
         plan::add_programs(client, &mut answer.plan);
-        if reports_later && !answer.plan.takes_access() {
-            answer.plan = Plan::default();
-        }
         Untried::shown(env, session, answer)
     }
 
@@ -106,23 +97,21 @@ impl Untried {
     ) -> Result<Untried, ClientError> {
         let risk = login_check::of_transaction(env, client, changes).await?;
         let session = Session::of(env, client);
-        let untried =
-            Untried { risk, takes_access: false, session, is_complete: true, has_shown_plan: false };
+        let untried = Untried { risk, takes_access: false, session, is_complete: true };
 
-        // The check has printed the warnings that a script needs.
+        // These are commands of calicoctl, so only a person who must decide sees the plan. The check has printed its warnings.
         if !session.is_terminal || !changes.iter().any(Change::is_about_packets) {
             return Ok(untried);
         }
 
         match PlanRequest::of(changes.to_vec()).fetch(client).await {
-            Ok(Some(planned)) => {
+            Ok(planned) => {
                 let takes_access = can_take_access(&planned.plan);
                 show(env, planned.plan);
                 Ok(Untried { takes_access, ..untried })
             }
             // An invalid object has no plan, and the write reports it.
             Err(ClientError::Api(api)) if api.code == 422 => Ok(untried),
-            Ok(None) => Ok(Untried { is_complete: false, ..untried }),
             Err(error) => {
                 env.console.warn(plan::unknown_effect(why_unknown(error)));
                 Ok(Untried { is_complete: false, ..untried })
@@ -138,8 +127,7 @@ impl Untried {
         show(env, plan);
         env.console.warn_of(&warnings);
         let risk = login_check::print(env, logins);
-        let has_shown_plan = is_complete && env.console.screen().is_some();
-        Untried { risk, takes_access, session, is_complete, has_shown_plan }
+        Untried { risk, takes_access, session, is_complete }
     }
 
     /// Asks the operator if that is needed. The default is no.
@@ -193,22 +181,23 @@ pub(super) fn ask(env: &mut Environment, danger: &str) -> Result<(), CommandErro
     if env.agrees(&format!("{danger}\nContinue?"))? { Ok(()) } else { Err("nothing was changed".into()) }
 }
 
-/// Prints the tables on a screen, and otherwise one warning for each of the first rows.
+/// Prints the tables. With `--json`, their first rows are warnings too, because a program such as Ansible shows only those.
 fn show(env: &mut Environment, plan: Plan) {
-    if env.console.screen().is_none() {
-        return env.console.warn_of(&consequences::warnings(&plan));
+    if env.console.is_json() {
+        env.console.warn_of(&consequences::warnings(&plan));
     }
 
-    if !plan.is_empty() {
-        Planned::of(plan).show_as_paragraph(env, Default::default());
+    match Planned::of(plan) {
+        planned if planned.plan.is_empty() => {}
+        planned if env.console.has_data => {
+            env.console.show_aside(|screen| planned.render(screen, Default::default()))
+        }
+        planned => planned.show_as_paragraph(env, Default::default()),
     }
 }
 
 fn why_unknown(error: ClientError) -> Message {
     match error {
-        ClientError::Api(api) if api.cause == FailureCause::UnknownPath => {
-            "the node is too old to tell".into()
-        }
         ClientError::Api(api) => api.message,
         error => login_check::why_failed(error),
     }

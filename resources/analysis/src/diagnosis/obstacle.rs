@@ -205,13 +205,12 @@ impl ObstacleCause<'_> {
 /// How to end the ban of another program. `unblock` ends only our own bans.
 pub(super) fn advice_for_ban(by: &ForeignDrop, host: &str, client: IpAddr) -> Message {
     match by.who() {
-        FAIL2BAN => Message::from("To end that ")
-            .either("ban", "block")
+        FAIL2BAN => Message::from("To end that block")
             .then(format!(", run on {host}: "))
             .shell(format!("fail2ban-client unban {client}")),
-        program => Message::from(format!("Only {program} itself can end that "))
-            .either("ban", "block")
-            .then(format!(" on {host}")),
+        program => {
+            Message::from(format!("Only {program} itself can end that block")).then(format!(" on {host}"))
+        }
     }
 }
 

@@ -130,7 +130,7 @@ fn client_gets_the_bans_on_its_interface_and_the_hosts_that_are_not_known() {
 
     let found = of_client(json!([{"ports": [[22, 22]]}, {"interface": "eth0"}]));
     assert_eq!(
-        found.obstacles[0].for_people(),
+        found.obstacles[0].to_string(),
         "On a, fail2ban drops its connections to port 22 (inet f2b-table f2b-chain, handle 3). To end that block, run on a: \
          fail2ban-client unban 10.0.0.9"
     );

@@ -94,7 +94,7 @@ impl<'a> Diagnosis<'a> {
                 }
 
                 if !is_note_for_scripts(&obstacle.cause) {
-                    remark(answer, kind, note.for_people());
+                    remark(answer, kind, note.to_string());
                 } else if !answer.notes.contains(&note.to_string()) {
                     answer.note(kind, note);
                 }

@@ -88,11 +88,6 @@ impl AddressClasses {
         self.first.len()
     }
 
-    /// The number of ranges in all classes.
-    pub(crate) fn range_count(&self) -> usize {
-        self.starts.len()
-    }
-
     pub(crate) fn first_address(&self, class: usize) -> u128 {
         self.first[class]
     }

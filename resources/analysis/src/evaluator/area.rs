@@ -78,16 +78,6 @@ impl Area {
         self.ranges[dimension as usize].as_ref().map(Ranges::as_slice)
     }
 
-    /// The ranges of the values that the area does not have.
-    pub(crate) fn gaps(&self, dimension: Dimension) -> Vec<Range> {
-        let Some(ranges) = &self.ranges[dimension as usize] else { return Vec::new() };
-        ranges.complement().within(self.limits(dimension)).collect()
-    }
-
-    pub(crate) fn contains(&self, dimension: Dimension, value: u128) -> bool {
-        self.ranges[dimension as usize].as_ref().is_none_or(|ranges| ranges.has(value))
-    }
-
     /// The lowest and the highest value that a field can have, with the first protocol of this area.
     pub(crate) fn limits(&self, dimension: Dimension) -> Range {
         let protocol: u8 = self.first(Dimension::Protocol);
@@ -117,17 +107,6 @@ impl Area {
             (end(Dimension::Source, Dimension::SourcePort), end(Dimension::Destination, Dimension::Port));
         let connection = ConnectionState::of_first(protocol, icmp);
         Packet { icmp, connection, ..Packet::new(path.clone(), protocol, source, destination) }
-    }
-
-    /// Whether the area has only ICMP answers and errors. They begin no connection.
-    pub(crate) fn has_only_icmp_answers(&self) -> bool {
-        let protocol: u8 = self.first(Dimension::Protocol);
-        let is_answer = |r#type| {
-            ConnectionState::of_first(protocol, Some(IcmpMessage { r#type, code: 0 }))
-                == ConnectionState::Invalid
-        };
-        self.is_icmp()
-            && (0..=u8::MAX).all(|r#type| is_answer(r#type) || !self.contains(Dimension::Port, r#type.into()))
     }
 
     fn is_icmp(&self) -> bool {

@@ -19,7 +19,6 @@ use super::Evaluator;
 use super::address_set::{AddressSet, AddressUnion};
 use super::area::{Area, Dimension};
 use super::endpoint::Endpoint;
-use super::policies::Profile;
 use super::region::Region;
 use super::rule::Rule;
 
@@ -128,26 +127,6 @@ impl Evaluator {
     /// Each block with its addresses, and all blocked addresses.
     pub(crate) fn block_sets(&self) -> (&[(ResourceKey, Arc<AddressSet>)], &AddressUnion) {
         (&self.blocks.each, &self.blocks.all)
-    }
-
-    /// The conditions of the rules at an interface that can match one of these ports.
-    pub(crate) fn rule_regions(&self, interface: &str, family: Family, ports: &Ranges) -> Vec<Region> {
-        let mut regions = Vec::new();
-        for endpoint in self.endpoints_at(interface).into_iter().flatten() {
-            let policies =
-                endpoint.tiers.values().flatten().flat_map(|tier| &tier.policies).map(|policy| &**policy);
-            let profiles = endpoint.profiles.iter().filter_map(|profile| match profile {
-                Profile::Found(rules) => Some(rules),
-                Profile::Missing(_) => None,
-            });
-            let distinct: BTreeMap<_, _> =
-                policies.chain(profiles).map(|rules| (&rules.key, rules)).collect();
-            let rules = distinct.into_values().flat_map(|rules| rules.ingress.iter().chain(&rules.egress));
-            let rules = rules.filter(|rule| ports.within(rule.port_span()).next().is_some());
-            regions.extend(rules.flat_map(|rule| rule.regions(family)));
-            regions.extend(endpoint.source_regions(family));
-        }
-        regions
     }
 
     /// The conditions for the source addresses of all workloads.

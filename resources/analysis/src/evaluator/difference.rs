@@ -10,7 +10,7 @@ use appliance_resources::is_link_local_v6;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::packet::stage::{AtTheEnd, Stage};
 use appliance_resources::packet::{ConnectionState, Packet};
-use appliance_resources::{PolicyType, ResourceKey, TierAction};
+use appliance_resources::{PolicyType, TierAction};
 
 use super::Evaluator;
 use super::endpoint::Endpoint;
@@ -121,16 +121,6 @@ impl Evaluator {
     /// The endpoints whose policy can apply at an interface: its own, and the one for all interfaces.
     pub(super) fn endpoints_at(&self, interface: &str) -> [Option<&Endpoint>; 2] {
         [self.interfaces.own.get(interface), self.interfaces.any.as_ref()].map(|key| self.endpoints.get(key?))
-    }
-
-    /// The keys of the same endpoints.
-    pub(crate) fn endpoint_keys_at(&self, interface: &str) -> [Option<&ResourceKey>; 2] {
-        self.endpoints_at(interface).map(|endpoint| Some(&endpoint?.key))
-    }
-
-    /// The endpoints that belong to single interfaces, by the names of these.
-    pub(crate) fn own_endpoints(&self) -> &BTreeMap<String, ResourceKey> {
-        &self.interfaces.own
     }
 }
 

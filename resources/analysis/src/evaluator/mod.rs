@@ -67,17 +67,17 @@ use self::own_nat::OwnNat;
 pub(crate) use self::{
     address_classes::AddressClasses,
     address_set::AddressUnion,
-    area::{Area, Dimension},
+    area::Dimension,
     cluster_policy::ClusterPolicy,
-    conditions::{PlacedRule, interfaces_at_side},
-    difference::{Difference, compared_interfaces, without_same_ends},
+    conditions::PlacedRule,
+    difference::{Difference, without_same_ends},
     division::divide,
     explanation::{Explanation, MatchingRule, Passage},
     objects::{AllLabels, Objects},
     open_ports::OpenPorts,
     outline::PolicyOutline,
-    region::{Region, SetsInUse},
-    rule::{Rule, only_family},
+    region::Region,
+    rule::Rule,
     trace::Steps,
 };
 pub use self::{

@@ -12,7 +12,7 @@ use appliance_resources::kinds::tier::{DEFAULT_TIER_ORDER, values_without_object
 use appliance_resources::nat::admission::{self, Keys};
 use appliance_resources::protection::{COMMENT, configuration_key};
 use appliance_resources::{
-    AnyResource, FelixConfiguration, HostEndpoint, Kind, Labels, Profile, ResourceKey, Rule, TierAction,
+    AnyResource, FelixConfiguration, HostEndpoint, Kind, Labels, Profile, ResourceKey, TierAction,
     WorkloadEndpoint, labels,
 };
 
@@ -32,8 +32,6 @@ type EndpointsByNode = BTreeMap<String, Vec<Arc<ResourceKey>>>;
 /// An object with its cached properties. The revisions that have the same object share this value.
 struct Object {
     resource: AnyResource,
-    /// Whether a rule has DNS names. This and `expires` are cached, because each revision searches for the few objects that have them.
-    has_names: bool,
     expires: bool,
     is_usable: OnceLock<bool>,
     addresses: OnceLock<Arc<AddressSet>>,
@@ -47,11 +45,9 @@ impl Object {
             resource.meta_mut().labels = Labels::new();
         }
 
-        let has_names = resource.rules().any(Rule::has_domains);
         let expires = resource.expiries().next().is_some();
         Object {
             resource,
-            has_names,
             expires,
             is_usable: OnceLock::new(),
             addresses: OnceLock::new(),
@@ -152,11 +148,6 @@ impl Objects {
             AnyResource::HostEndpoint(endpoint) => Some((key, endpoint)),
             _ => None,
         })
-    }
-
-    /// The objects that have a rule with DNS names.
-    pub(crate) fn with_names(&self) -> impl Iterator<Item = &AnyResource> {
-        self.by_key.values().filter(|object| object.has_names).map(|object| &object.resource)
     }
 
     /// The times at which rules and blocks expire.

@@ -2,14 +2,10 @@
 //!
 //! It is an [`Area`] whose addresses are references to shared sets, because a copy of a long list for each rule would be too large.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
 use appliance_resources::address::Range;
 use appliance_resources::packet::{Packet, Path};
 use ipnet::IpNet;
 
-use super::address_classes::AddressClasses;
 use super::address_set::{AddressSet, AddressUnion};
 use super::area::{Area, Dimension};
 
@@ -73,36 +69,5 @@ impl Region {
             area = area.with_value(dimension, Some(value));
         }
         Some(area.first_packet(path))
-    }
-}
-
-/// The different address sets of some regions.
-#[derive(Default)]
-pub(crate) struct SetsInUse {
-    pub(crate) sets: Vec<Arc<AddressSet>>,
-    positions: BTreeMap<*const AddressSet, usize>,
-}
-
-impl SetsInUse {
-    pub(crate) fn of<'a>(regions: impl Iterator<Item = &'a Region>) -> SetsInUse {
-        let mut used = SetsInUse::default();
-        for set in regions.flat_map(|region| region.ends.iter().flatten()).flat_map(|end| end.0.iter()) {
-            used.positions.entry(Arc::as_ptr(set)).or_insert_with(|| {
-                used.sets.push(Arc::clone(set));
-                used.sets.len() - 1
-            });
-        }
-        used
-    }
-
-    /// One of the regions as an area that has the numbers of classes instead of addresses. `classes` are those of the sets.
-    pub(crate) fn area(&self, region: &Region, classes: &AddressClasses) -> Area {
-        let mut area = region.area.clone();
-        for (dimension, addresses) in Dimension::ADDRESSES.into_iter().zip(&region.ends) {
-            let Some(addresses) = addresses else { continue };
-            let inside = addresses.0.iter().flat_map(|set| classes.of_set(self.positions[&Arc::as_ptr(set)]));
-            area = area.with(dimension, inside.map(|class| (*class as u128, *class as u128)));
-        }
-        area
     }
 }

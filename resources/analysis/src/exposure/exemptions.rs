@@ -133,8 +133,8 @@ impl Exemptions {
 }
 
 impl Exemption {
-    /// The connections in a few words. `text` has the released form of this.
-    pub fn describe(&self) -> appliance_resources::Message {
+    /// The connections in a few words.
+    pub fn describe(&self) -> String {
         let ports = self.ports.join(",");
         let peers =
             if self.peers.is_empty() { "anywhere".to_owned() } else { first_names(&self.peers, NAMED_MAX) };
@@ -144,7 +144,7 @@ impl Exemption {
             format!(" on {}", first_names(&self.interfaces, NAMED_MAX))
         };
 
-        let text = match self.purpose {
+        match self.purpose {
             Purpose::Failsafe => format!("{ports} to {peers}{place}"),
             Purpose::Resolvers => format!("{ports} to {peers}{place} (resolvers)"),
             Purpose::Cluster => format!("{ports} to {peers}"),
@@ -155,10 +155,7 @@ impl Exemption {
             Purpose::GuestDhcp => format!("DHCP for guests{place}"),
             Purpose::Containers => format!("containers{place}"),
             Purpose::Other => self.text.clone(),
-        };
-
-        let text = appliance_resources::Message::from(text);
-        if self.purpose == Purpose::Failsafe { text.either(" (failsafe port)", "") } else { text }
+        }
     }
 }
 

@@ -56,7 +56,7 @@ impl From<TooLarge> for Message {
         };
         Message::from(problem)
             .then("choose fewer clients, servers or ports, or move large tests to files for ")
-            .mention_in_quotes("test -f")
+            .mention("test -f")
     }
 }
 

@@ -219,7 +219,7 @@ impl Answer {
     pub fn note(&mut self, kind: NoteKind, note: impl Into<Message>) {
         let note = note.into();
         self.notes.push(note.to_string());
-        self.remarks.push(Remark { kind, text: note.for_people() });
+        self.remarks.push(Remark { kind, text: note.to_string() });
     }
 
     /// Adds notes that clients only display.

@@ -50,8 +50,7 @@ pub(super) fn add_way_notes(
                 if source.is_ipv4() && !network.own_nat.is_empty() { " except for its NAT" } else { "" };
             let lost =
                 format!("{node} does not forward {family}{exception}, so the packet is lost whatever ");
-            answer
-                .note(NoteKind::NotForwarded, Message::from(lost).either("the policy says", "the rules say"));
+            answer.note(NoteKind::NotForwarded, Message::from(lost).then("the rules say"));
         } else if !network.omits_interfaces && network.leaving(Some(from), source, destination).is_empty() {
             answer.note(NoteKind::Other, format!("{node} has no route to {destination}"));
         } else {
@@ -144,12 +143,12 @@ pub(super) fn translation_note(hop: &Hop<'_>) -> Option<Message> {
     }
 
     let note = note.then("; the packet is forwarded, so only ");
-    Some(note.either("policies with applyOnForward", "rules with --forward").then(" apply on this host"))
+    Some(note.then("rules with --forward apply on this host"))
 }
 
-/// Why an answer is not certain. People get only the cause, because their view has the advice.
-pub(super) fn doubt_note(Doubt { node, table, kind }: Doubt<'_>, verdict: Verdict) -> Message {
-    let cause = match kind {
+/// Why an answer is not certain.
+pub(super) fn doubt_note(Doubt { node, table, kind }: Doubt<'_>) -> String {
+    match kind {
         DoubtKind::Destination => {
             format!("{node} cannot tell whether a DNAT rule in table {table} forwards the packet")
         }
@@ -161,13 +160,5 @@ pub(super) fn doubt_note(Doubt { node, table, kind }: Doubt<'_>, verdict: Verdic
         DoubtKind::Source => {
             format!("{node} cannot tell whether a rule in table {table} changes the source of the packet")
         }
-    };
-
-    let risk = match verdict {
-        Verdict::Deny => "the port may be open nevertheless",
-        Verdict::Allow => "the connection may fail nevertheless",
-    };
-    let other_advice =
-        if kind == DoubtKind::Source { "" } else { ", or name the new destination with --dnat" };
-    Message::default().either(format!("{risk}: {cause}; check with --live{other_advice}"), cause)
+    }
 }

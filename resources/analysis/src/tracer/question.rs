@@ -236,7 +236,7 @@ fn transport_message(
         }
         None if server.port.is_some() => ("tcp", None),
         None => {
-            let problem = message::Message::default().either("it has no protocol", "its port is missing");
+            let problem = message::Message::from("its port is missing");
             return Err(problem.then("; ").then(EXAMPLES));
         }
     };

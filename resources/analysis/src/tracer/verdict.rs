@@ -47,8 +47,9 @@ impl PreparedPolicy {
         let mut routes = Vec::new();
         for pair in self.pairs(question)? {
             Search::run(self, question, steps, pair, &mut routes).map_err(|TooMany| {
-                let reason = Message::from("there are too many ways; write addresses, via, interface and ")
-                    .either("outInterface", "out-interface");
+                let reason = Message::from(
+                    "there are too many ways; write addresses, via, interface and out-interface",
+                );
                 QuestionError::new("to", reason)
             })?;
         }
@@ -141,7 +142,7 @@ impl PreparedPolicy {
         answer.add_notes(distinct(routes.iter().flat_map(|route| &route.hops).filter_map(translation_note)));
         for doubt in BTreeSet::from_iter(routes.iter().flat_map(Route::doubts)) {
             answer.is_uncertain = true;
-            answer.note(NoteKind::UnknownNat, doubt_note(doubt, verdicts[0]));
+            answer.note(NoteKind::UnknownNat, doubt_note(doubt));
         }
 
         self.note_way(&mut answer, question, shown);
@@ -263,9 +264,7 @@ impl PreparedPolicy {
     fn note_limits(&self, answer: &mut Answer, route: &Route<'_>) {
         if answer.halves.is_empty() {
             let routers = self.possible_routers(route);
-            let note = |for_people: &str| {
-                Message::default().either("not policed: no endpoint applies to this connection", for_people)
-            };
+            let note = |for_people: &str| Message::from(for_people);
             if route.hops.iter().any(|hop| self.is_protected(hop.node)) {
                 answer.note(NoteKind::Other, note("the connection needs no rule on this way"));
             } else if let Some(first) = routers.first() {

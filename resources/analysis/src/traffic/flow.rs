@@ -307,7 +307,7 @@ impl Description {
     /// All commands that admit the flow, as scripts get them.
     pub fn remedies(&self) -> Vec<String> {
         let further = self.advice.iter().flat_map(|advice| &advice.further);
-        self.remedy.iter().cloned().chain(further.map(Remedy::released_text)).collect()
+        self.remedy.iter().cloned().chain(further.map(Remedy::command_line)).collect()
     }
 }
 

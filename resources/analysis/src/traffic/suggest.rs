@@ -234,7 +234,7 @@ impl Suggestion {
 
         suggestion.note("no rule for the scans of", scanners.keys().map(name).collect());
         suggestion.note(
-            Message::from("no rule for the blocked").either(" or banned", "").then(" clients"),
+            Message::from("no rule for the blocked").then(" clients"),
             blocked.iter().map(name).collect(),
         );
         suggestion.note("no rule, because nothing was answered:", unanswered.into_iter().collect());

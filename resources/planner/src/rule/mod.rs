@@ -355,7 +355,7 @@ fn with_values_of_exception(error: PlanError) -> PlanError {
         `appliance list NAME -f FILE` stores a list";
 
     match error {
-        PlanError::Refused(why) => PlanError::Refused(why.either("", VALUES)),
+        PlanError::Refused(why) => PlanError::Refused(why.then(VALUES)),
         other => other,
     }
 }

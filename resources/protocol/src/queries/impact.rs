@@ -3,7 +3,6 @@
 use std::net::IpAddr;
 
 use appliance_analysis::policy_tests::CaseReport;
-use appliance_analysis::released::impact::RuleImpact;
 use appliance_analysis::traffic::StoppedWorking;
 use appliance_resources::command::CommandWarning;
 use appliance_resources::{TrialDeletion, TrialSpec};
@@ -36,7 +35,7 @@ pub struct ImpactRequest {
     /// Asks only which flows this trial denies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trial: Option<String>,
-    /// Asks only for the effect that the join of this host has had: its warnings, or its plan.
+    /// Asks only for the effect that the join of this host has had, as warnings.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub joined: Option<String>,
     /// The parameters of the URL.
@@ -64,15 +63,15 @@ flags! {
     }
 }
 
-/// Whether the response to an Impact has a plan.
+/// Which parts the response to an Impact has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum WantedPlan {
-    /// It has none.
+    /// The request does not say. A change of objects then gets all parts.
     #[default]
     None,
     /// It has the plan beside the other parts.
     Also,
-    /// It is a [`PlanStatus`](super::plan::PlanStatus). An older node sends an [`ImpactStatus`] instead.
+    /// It is a [`PlanStatus`](super::plan::PlanStatus).
     Only,
 }
 
@@ -135,21 +134,16 @@ impl ImpactRequest {
 pub struct ImpactStatus {
     /// The revision with which the change was compared.
     pub revision: u64,
-    /// The verdicts that change.
-    pub rules: RuleImpact,
     /// The open connections that could not be opened again.
     pub connections: Connections,
-    /// The flows of the last hour that would be denied. An older node does not know them.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub flows: Option<TrafficStatus>,
+    /// The flows of the last hour that would be denied.
+    pub flows: TrafficStatus,
     /// The cases of PolicyTests that the change breaks.
     pub tests: Vec<CaseReport>,
-    /// The reasons to try the change first. An older node does not know them.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub needs_trial: Option<Vec<String>>,
-    /// With `?plan=true`: the plan. An older node has none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub plan: Option<Plan>,
+    /// The reasons to try the change first.
+    pub needs_trial: Vec<String>,
+    /// What the change opens and closes.
+    pub plan: Plan,
 }
 
 /// The status of an Impact with `trial`.
@@ -163,7 +157,7 @@ pub struct TrialImpact {
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ObservedImpact {
-    /// `None` if the trial is not open, or if the node is older.
+    /// `None` if the trial is not open.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stopped_working: Option<StoppedWorking>,
 }
@@ -246,11 +240,4 @@ pub struct UnknownNode {
     pub node: String,
     /// Why connections can be missing.
     pub reason: String,
-}
-
-impl ImpactStatus {
-    /// Whether the response has all connections and verdicts.
-    pub fn is_complete(&self) -> bool {
-        self.connections.unknown.is_empty() && self.rules.incomplete.is_empty()
-    }
 }

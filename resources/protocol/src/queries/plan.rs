@@ -1,5 +1,5 @@
 //! The *plan* of a change: the rows of the hosts' access tables (who can reach which port) that differ before and after it, and the real
-//! clients that lose access. The response to an Impact has a plan only on request.
+//! clients that lose access.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ pub struct PlanStatus {
 }
 
 /// What a change does, and to whom.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Plan {
     /// The rows that differ.
@@ -42,6 +42,14 @@ impl Plan {
         let mut rows = self.change.groups.iter().flat_map(|group| &group.rows);
 
         rows.any(ChangedRow::takes_access) || !self.other_losers.is_empty()
+    }
+
+    /// Whether no row and no client can be missing. Missing names of programs, and a kernel that lacks the policy, do not count.
+    pub fn is_complete(&self) -> bool {
+        let mut unknown =
+            self.change.groups.iter().flat_map(|group| &group.unknown).chain(self.unknown.keys());
+
+        unknown.all(|unknown| matches!(unknown, Unknown::Programs | Unknown::OtherRules))
     }
 
     /// Whether the calculation has found all rows.

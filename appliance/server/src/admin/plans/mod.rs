@@ -100,7 +100,7 @@ impl Step {
         let pairs = pairs.await?;
 
         let concerned = BTreeSet::from_iter(pairs.iter().flat_map(|(_, hosts)| hosts).cloned());
-        let asked = AskedHosts { for_traffic: concerned.clone(), for_plan: Some(concerned) };
+        let asked = AskedHosts { for_traffic: concerned.clone(), for_plan: concerned };
         let answers = Box::pin(asked.ask(api, call, &self.shared, revision)).await?;
         let mut plan =
             queries::calculate(move |may_continue| plan::of_pairs(&pairs, answers, may_continue)).await?;

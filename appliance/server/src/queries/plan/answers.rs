@@ -20,8 +20,8 @@ const DOWN: &str = "was not asked, because it is down";
 pub(crate) struct AskedHosts {
     /// These are asked for their traffic.
     pub(crate) for_traffic: BTreeSet<String>,
-    /// These are asked for their inventory. `None` if the response has no plan.
-    pub(crate) for_plan: Option<BTreeSet<String>>,
+    /// These are asked for their inventory.
+    pub(crate) for_plan: BTreeSet<String>,
 }
 
 /// What the hosts have answered.
@@ -40,18 +40,14 @@ impl AskedHosts {
         change: &ExpandedChange,
         revision: u64,
     ) -> Result<Answers, ApiError> {
-        // A plan skips the hosts that are known to be down, because a person waits for it. A request without a plan comes from a script,
-        // and asks them too, in case one has just returned.
-        let down = match self.for_plan {
-            Some(_) => enforcement::silent_hosts(api.cluster())?,
-            None => BTreeSet::new(),
-        };
+        // Skip the hosts that are known to be down, because a person waits for the plan.
+        let down = enforcement::silent_hosts(api.cluster())?;
         let hosts = &self.for_traffic - &down;
 
         let objects = change.objects();
         let delete = change.deletions();
         let pending = PendingChange::Objects { objects: objects.clone(), delete: delete.clone() };
-        let nodes = &self.for_plan.unwrap_or_default() - &down;
+        let nodes = &self.for_plan - &down;
         let (connections, flows, services) = tokio::join!(
             connections::ask(api, call, hosts.clone(), revision, Purpose::Preview { objects, delete }),
             traffic::stopped(api, hosts, pending, revision),

@@ -145,7 +145,7 @@ pub(crate) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     status.answer.add_notes(notes);
     if may_be_old {
         let note = Message::from(format!("{} cannot reach a leader, so its ", api.options.node_name));
-        status.answer.note(NoteKind::Other, note.either("policy", "rules").then(" may be old"));
+        status.answer.note(NoteKind::Other, note.then("rules may be old"));
     }
     if let Some((kind, note)) = trial_note(api, &spec, Revision(status.revision)).await? {
         status.answer.note(kind, note);

@@ -56,7 +56,7 @@ pub(crate) async fn check(
         let why = objections.join("; and ");
         let why = Message::from(format!("{why}; if this is still so in a moment, "))
             .then("abort the trial and correct the cause, or keep the change with ")
-            .mention_in_quotes("trial confirm --force")
+            .mention("trial confirm --force")
             .then(" (spec.force)");
         return Err(Status::conflict_because(Kind::Trial, &trial.metadata.name, &why).into());
     }
@@ -132,7 +132,7 @@ fn check_connection(call: &Call<'_>, here: &TrialInForce) -> Result<String, Mess
         Message::from("the request comes from this host and not from an SSH session, ")
             .then("so it does not prove that you can log in; ")
             .then("confirm on the machine from which you log in, or with ")
-            .mention_in_quotes("trial confirm")
+            .mention("trial confirm")
             .then(" after a new login; add --at-console if you are at the console of this host")
     })?;
     let at_console = session.strip_prefix(AT_CONSOLE).map(str::trim);

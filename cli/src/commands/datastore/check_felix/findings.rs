@@ -29,7 +29,7 @@ pub(super) struct Objects {
 }
 
 /// An object that Felix does not enforce as written.
-#[derive(Debug, PartialEq)]
+#[derive(Debug, PartialEq, serde::Serialize)]
 pub(super) struct Finding {
     /// Kind and name.
     pub(super) object: String,

@@ -34,6 +34,7 @@ pub(super) async fn run(args: &CheckFelix, env: &mut Environment) -> Result<Exit
     };
 
     let found = findings(&objects);
+    env.console.note_json(|| serde_json::json!({"findings": found}));
     if args.replacements {
         let manifests: Vec<String> =
             found.iter().flat_map(|finding| &finding.replacements).map(yaml::write).collect();

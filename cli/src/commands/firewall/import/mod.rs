@@ -22,7 +22,8 @@ use appliance_resources::host::state::Protection;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::UDP;
 use appliance_resources::protection::{IMPORTED, SSH_PORT, Scope, Ssh, endpoint_key};
-use appliance_resources::{AnyResource, FailureCause, Kind, Message, Trial, Unknown};
+use appliance_resources::{AnyResource, FailureCause, Kind, Message, Unknown};
+use serde_json::json;
 
 use self::system::ThisHost;
 use super::send::PendingCommand;
@@ -30,12 +31,11 @@ use super::{exposure, protect};
 use crate::args::firewall::Import;
 use crate::client::Client;
 use crate::commands::stored;
-use crate::console::printout::Printout;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::facts::import::{ImportSection, Item};
+use crate::views;
 use crate::write::gate::WriteKind;
-use crate::{output, views};
 
 pub(crate) async fn run(args: &Import, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let activity = env.console.progress().begin("reading the other firewall");
@@ -125,15 +125,14 @@ async fn import(
             .push("A host that joins later needs this import again, for the options of protect.".into());
     }
     if args.commands {
-        env.console.out(&text::rules_file(&import, &hosts)?);
+        let file = text::rules_file(&import, &hosts)?;
+        env.console.out(&file);
+        env.console.note_json(|| json!({"file": file}));
         return Ok((ExitStatus::Success, import.nat));
     }
     // Build one `protect` with all rules, and make its dry run.
     let preview = text::preview(&import, &hosts);
-    // An older node refuses removals in an import. It names the rules that stay in a warning instead.
-    if !client.has_older_node() {
-        import.batch.allow.extend(removals);
-    }
+    import.batch.allow.extend(removals);
 
     let mut spec = ProtectSpec { hosts: plain_protect.hosts, with: Some(import.batch), ..import.protect };
     if spec.ssh_ports.is_empty() {
@@ -163,7 +162,7 @@ async fn import(
     let narrows_ssh = narrows_ssh && has_other_host;
     let kind = if is_change { WriteKind::Protect { narrows_ssh } } else { WriteKind::Ordinary };
     match command.run_as(env, &args.change, kind, Some(args.now)).await {
-        Err(error) if error.cause == FailureCause::TooLargeForTrial => Err(too_large(&error.message).into()),
+        Err(error) if error.cause == FailureCause::TooLargeForTrial => Err(TOO_LARGE.into()),
         result => Ok((result?, import.nat)),
     }
 }
@@ -214,18 +213,11 @@ fn translate_with_choices(
     Ok((import, removals))
 }
 
-/// Replaces the advice in the refusal of a trial that is too large. The node suggests several smaller trials, but an import cannot be
-/// divided. The text for `--json` stays as released; the node and this function share the constant with the replaced words.
-fn too_large(refusal: &Message) -> Message {
-    let advice = "that is too large for a trial, so check the result, and add --now";
-    Message::default().either(
-        refusal.to_string().replace(Trial::ADVICE_IF_TOO_LARGE, advice),
-        "nothing was changed, because the import is too large for a trial. Check the result, and add --now",
-    )
-}
+/// The refusal of a trial that is too large. The node suggests several smaller trials, but an import cannot be divided.
+const TOO_LARGE: &str =
+    "nothing was changed, because the import is too large for a trial. Check the result, and add --now";
 
-/// For `--steps`: the NAT rules of the other firewall that the cluster already stores for this host. The others must be saved to files, for
-/// example after an import with an earlier version.
+/// For `--steps`: the NAT rules of the other firewall that the cluster already stores for this host. The others must be saved to files.
 async fn imported_nat(
     env: &mut Environment,
     client: &Client,
@@ -388,14 +380,16 @@ async fn next_steps(
 
 /// Prints the sections. With `-o` or `--commands` they go to standard error, so that standard output has only the result.
 fn say(args: &Import, env: &mut Environment, sections: &[ImportSection]) {
-    if args.change.objects().is_some() || args.commands {
-        return env.console.err(output::import::render(sections));
+    for section in sections {
+        env.console.push_json("translation", || section.data());
     }
+    let view = |screen| views::import::render(screen, sections);
 
-    let printout = Printout::default()
-        .for_pipe(|| output::import::render(sections).to_string())
-        .for_terminal(|screen| views::import::render(screen, sections));
-    env.console.print(printout);
+    if args.change.objects().is_some() || args.commands {
+        env.console.show_aside(view);
+    } else {
+        env.console.show(view(env.console.screen()));
+    }
 }
 
 /// Replaces control characters by blanks, because an error can quote a line of the input.

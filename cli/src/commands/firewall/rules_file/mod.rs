@@ -9,12 +9,12 @@ mod words;
 
 use appliance_resources::FailureCause;
 use appliance_resources::command::{CommandSpec, CommandStatus, SyncSpec, WarningReason};
+use serde_json::json;
 
 use super::protect::read_consent;
 use super::send::{self, PendingCommand};
 use crate::args::rules_file::SyncFile;
 use crate::client::route::DryRunOnly;
-use crate::console::printout::Printout;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
@@ -26,7 +26,14 @@ use crate::write::gate::WriteKind;
 pub(crate) async fn export(stale: bool, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let command = PendingCommand::new(env, CommandSpec { export: true, stale, ..CommandSpec::default() })?;
     let status = command.write(env, &DryRunOnly).await.map_err(|error| error.advising_stale("export"))?;
-    env.console.out(&text(&status.messages));
+
+    let text = String::from_iter(status.messages.iter().map(|line| printable(line) + "\n"));
+    env.console.out(&text);
+
+    let commands = status.messages.iter().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    env.console.note_json(
+        || json!({"commands": Vec::from_iter(commands), "file": text, "revision": status.revision}),
+    );
     Ok(ExitStatus::Success)
 }
 
@@ -36,16 +43,16 @@ pub(crate) async fn sync(args: &SyncFile, env: &mut Environment) -> Result<ExitS
     let is_trial = args.change.trial.confirm.is_some();
     let spec = SyncSpec { lines, check_ssh: !args.now && !is_trial, agreed: None };
     let mut command = PendingCommand::new(env, CommandSpec { sync: Some(spec), ..CommandSpec::default() })?;
-    let planned = command.lean_preview(env, &args.change).await.map_err(|error| with_file(&name, error))?;
+    let planned = command.preview().await.map_err(|error| with_file(&name, error))?.clone();
 
     // A line can also choose a setting that its host has inherited. That is a write, but no difference.
     let is_change = planned.changed == Some(true) && !(args.check && planned.difference.is_empty());
     // Show how the file differs from the cluster.
+    let difference = |screen| views::change::difference(screen, None, &planned);
     if args.change.objects().is_some() {
-        env.console.err(text(&planned.difference));
+        env.console.show_aside(difference);
     } else {
-        let printout = Printout::default().for_pipe(|| text(&planned.difference));
-        env.console.print(printout.for_terminal(|screen| views::change::difference(screen, None, &planned)));
+        env.console.show(difference(env.console.screen()));
 
         if let Some(plan) = command.plan(env, args.change.is_wide()).await {
             env.console.out("\n");
@@ -101,8 +108,4 @@ fn with_file(name: &str, error: ClientError) -> CommandError {
         return CommandError::from(error).context(format!("{name}, ")).then(outcome);
     }
     error.into()
-}
-
-fn text(lines: &[String]) -> String {
-    lines.iter().map(|line| printable(line) + "\n").collect()
 }

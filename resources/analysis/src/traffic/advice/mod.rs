@@ -79,7 +79,7 @@ impl<'a> Adviser<'a> {
             let packets = Vec::from_iter(self.state.ways(question).into_iter().flat_map(from_host));
 
             half.advice = self.for_packets(self.state, &packets, YamlDenial::Respect);
-            half.remedy = half.advice.as_ref().map(Remedy::released_text);
+            half.remedy = half.advice.as_ref().map(Remedy::command_line);
         }
     }
 
@@ -87,7 +87,7 @@ impl<'a> Adviser<'a> {
     pub fn add_to(&self, flow: &mut Flow) {
         let advice = self.for_flow(flow);
 
-        flow.description.remedy = advice.as_ref().map(Remedy::released_text);
+        flow.description.remedy = advice.as_ref().map(Remedy::command_line);
         flow.description.advice = advice;
     }
 

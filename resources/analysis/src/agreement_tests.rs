@@ -1,25 +1,22 @@
-//! Compares three judges of whether random policies open a host: the search for changed verdicts, the plan and the history guard.
+//! Compares the two judges of whether random policies open a host: the plan and the history guard.
 //!
-//! The first one judges each endpoint alone, in any network and without NAT. A plan has only the packets of the present network. So each
-//! test says where two judges must agree, and the evaluator decides whether a packet really begins to pass.
+//! The policies have few addresses and ports, so the evaluator can try all packets of the present network. Each packet that begins to pass
+//! must be in the plan, and the guard must find an opening.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use appliance_resources::expiry::Time;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::always_open::AlwaysOpen;
-use appliance_resources::packet::{ConnectionState, Packet, Path, TransportMessage};
-use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::{AnyResource, Kind, PolicyType, ReportedAddresses, Unknown};
+use appliance_resources::packet::{Packet, Path, TCP, TransportMessage, UDP};
+use appliance_resources::{AnyResource, Kind, ReportedAddresses, Unknown};
 use serde_json::json;
 
-use super::changed_verdicts::{Budget, ChangedVerdict, changed_verdicts};
-use super::stand_ins::StandIns;
-use crate::access::{AccessChange, ChangeScope, ChangedRow, Connection, Way};
+use crate::access::{AccessChange, ChangeScope, ChangedRow, Connection};
 use crate::evaluator::tests::objects;
 use crate::evaluator::tests::random::RandomPolicy;
-use crate::evaluator::{Area, Changes, Dimension, Evaluator, Passage};
+use crate::evaluator::{Changes, Passage};
 use crate::openings::{Opening, openings};
 use crate::replacement::{PolicyOfHost, Replacement};
 use crate::tracer::{Member, PreparedPolicy};
@@ -44,8 +41,8 @@ const ENDS: [(&str, Option<&str>); 11] = [
     ("172.17.0.2", Some("docker0")),
 ];
 
-/// The interfaces of [`ENDS`], and some that the host can get later.
-const INTERFACES: [&str; 7] = ["eth0", "eth1", "cali1", "docker0", "virbr0", "wg0", "other"];
+/// The ports that the policies name, and one that they do not.
+const PORTS: [u16; 10] = [22, 53, 80, 81, 82, 83, 84, 90, 6443, 9999];
 
 /// Objects with the features that [`RandomPolicy`] lacks. Each has some variants for its `?`, and can also be missing.
 const FEATURES: [(&str, &[&str]); 10] = [
@@ -170,16 +167,6 @@ impl Case {
         change.groups.into_iter().flat_map(|group| group.rows).collect()
     }
 
-    /// The host in each state, with addresses for DNS names and without blocks. It forwards everything.
-    fn evaluators(&self) -> [Evaluator; 2] {
-        let names = StandIns::of(&self.policies[0], &self.policies[1]);
-
-        self.policies().map(|PolicyOfHost { prepared: policy, node, .. }| {
-            let replaced = names.as_ref().map(|names| names.replace_in(policy));
-            replaced.as_ref().unwrap_or(policy).evaluator_in(node, &network()).without_blocks()
-        })
-    }
-
     /// Whether a packet of the present network passes only in the later state, after NAT and routing.
     fn gains(&self, sent: &Packet) -> bool {
         let [passed, passes] = self.policies().map(|PolicyOfHost { prepared: policy, node, .. }| {
@@ -202,7 +189,7 @@ impl Case {
 }
 
 #[test]
-fn guard_and_plan_agree_with_the_search_for_changed_verdicts() {
+fn guard_and_plan_agree_with_the_evaluator() {
     let mut opened = 0;
 
     for seed in 0..SEEDS {
@@ -212,91 +199,34 @@ fn guard_and_plan_agree_with_the_search_for_changed_verdicts() {
         let plan = case.plan();
         assert!(!found.contains(&Opening::Unknown));
 
-        let evaluators = case.evaluators();
-        let allowed = newly_allowed(&evaluators);
-        for changed in &allowed {
-            check_guard(changed, &evaluators, &found);
+        for packet in all_packets().filter(|packet| case.gains(packet)) {
+            let connection = Connection::of(&packet);
+            let mut rows = plan.iter().filter(|row| row.target.may_contain(&connection));
+            assert!(rows.any(|row| connection.is_with(&row.gained) != Some(false)), "no row has {packet:?}");
         }
 
-        let samples = allowed.iter().map(|changed| sample(changed, &Path::Loopback));
-        let kind = |packet: &Packet| {
-            (packet.protocol, packet.destination.port(), packet.source.port(), packet.source.is_ipv4())
-        };
-        for sample in BTreeMap::from_iter(samples.map(|packet| (kind(&packet), packet))).values() {
-            check_plan(sample, &case, &plan);
-        }
-
-        let over_limits = newly_allowed(&case.evaluators().map(Evaluator::over_limits));
-        let lifts_limit = over_limits.iter().any(|changed| !changed.is_forwarded);
         let plan_opens = plan.iter().any(|row| !row.gained.is_nobody());
-        assert!(!found.is_empty() || !(lifts_limit || plan_opens), "the guard misses an opening");
-
-        let has_reason = plan_opens || !allowed.is_empty() || !over_limits.is_empty();
-        let is_of_search = |one: &Opening| matches!(one, Opening::Connections { .. } | Opening::RateLimit);
-        assert!(has_reason || !found.iter().any(is_of_search), "only the guard finds {found:?}");
+        assert!(!found.is_empty() || !plan_opens, "the guard misses an opening");
 
         opened += u32::from(!found.is_empty());
     }
     assert!((SEEDS / 5..SEEDS * 4 / 5).contains(&opened), "{opened} seeds open the host");
 }
 
-/// The guard must report the way of a change. Half of a forwarded path counts only if a whole path opens.
-fn check_guard(changed: &ChangedVerdict, [before, after]: &[Evaluator; 2], found: &BTreeSet<Opening>) {
-    let is_incoming =
-        (changed.direction == PolicyType::Ingress) == (changed.endpoint.kind == Kind::HostEndpoint);
-    let way = match (changed.is_forwarded, is_incoming) {
-        (true, _) => Way::Forwarded,
-        (false, true) => Way::Incoming,
-        (false, false) => Way::Outgoing,
-    };
-
-    let paths =
-        INTERFACES.into_iter().flat_map(|from| INTERFACES.map(|to| Path::between(Some(from), Some(to))));
-    let mut forwarded = paths.map(|path| sample(changed, &path));
-    if way == Way::Forwarded && !forwarded.any(|packet| before.passage(&packet) < after.passage(&packet)) {
-        return;
-    }
-
-    let has_way = |opening: &Opening| matches!(opening, Opening::Connections { way: own, .. } if *own == way);
-    assert!(found.contains(&Opening::Protection) || found.iter().any(has_way), "{found:?} lacks {changed:?}");
-}
-
-/// The plan must have each packet of the present network that gains access with the protocol and the ports of the sample.
-fn check_plan(sample: &Packet, case: &Case, plan: &[ChangedRow]) {
-    if sample.connection != ConnectionState::New {
-        return;
-    }
-
+/// The first packets of TCP and UDP between all ends.
+fn all_packets() -> impl Iterator<Item = Packet> {
     let ends = ENDS.map(|(address, interface)| (address.parse::<IpAddr>().unwrap(), interface));
-    let ends = || ends.into_iter().filter(|(address, _)| address.is_ipv4() == sample.source.is_ipv4());
-    for ((client, from), (server, to)) in ends().flat_map(|client| ends().map(move |server| (client, server)))
-    {
-        let server = (server, sample.destination.port()).into();
-        let packet = message(sample).first_packet(Path::between(from, to), client, server);
-        if from == to || !case.gains(&packet) {
-            continue;
-        }
+    let pairs = ends.into_iter().flat_map(move |client| ends.map(|server| (client, server)));
+    let pairs =
+        pairs.filter(|((client, from), (server, to))| from != to && client.is_ipv4() == server.is_ipv4());
 
-        let connection = Connection::of(&packet);
-        let mut rows = plan.iter().filter(|row| row.target.may_contain(&connection));
-        assert!(rows.any(|row| connection.is_with(&row.gained) != Some(false)), "no row has {packet:?}");
-    }
-}
-
-fn newly_allowed([before, after]: &[Evaluator; 2]) -> Vec<ChangedVerdict> {
-    let mut changes = changed_verdicts(before, after, &mut Budget::new(&|| true));
-    changes.retain(|changed| changed.verdict == Verdict::Allow);
-    changes
-}
-
-/// One packet of a change. A field without a condition gets its lowest valid value.
-fn sample(changed: &ChangedVerdict, path: &Path) -> Packet {
-    let lowest = |area: Area, field| {
-        let limits = area.limits(field);
-        if area.ranges(field).is_some() { area } else { area.with(field, [limits]) }
-    };
-
-    Dimension::ALL.into_iter().fold(changed.packets(), lowest).first_packet(path)
+    pairs.flat_map(|((client, from), (server, to))| {
+        let services = [TCP, UDP].into_iter().flat_map(|protocol| PORTS.map(|port| (protocol, port)));
+        services.map(move |(protocol, port)| {
+            let message = TransportMessage { protocol, source_port: 40_000, port, icmp: None };
+            message.first_packet(Path::between(from, to), client, (server, port).into())
+        })
+    })
 }
 
 fn message(packet: &Packet) -> TransportMessage {
