@@ -11,6 +11,7 @@ mod config;
 mod disarm;
 #[cfg(test)]
 mod fuzz;
+mod migrate;
 mod node;
 mod offline;
 mod setup;

@@ -42,7 +42,6 @@ mod mvcc;
 mod options;
 mod reader;
 mod record;
-mod released;
 mod revision;
 mod shared;
 mod snapshot_file;

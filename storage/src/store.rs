@@ -16,7 +16,6 @@ use crate::apply::outcome::Outcome;
 use crate::apply::requests::Requests;
 use crate::compaction::purge_queue::PurgeQueue;
 use crate::database::directory::Directory;
-use crate::database::identity;
 use crate::error::{Fatal, OpenError, SnapshotError};
 use crate::key::Key;
 use crate::mvcc::chains::Chains;
@@ -252,10 +251,8 @@ impl Store {
         let cluster = self.options.cluster.or(self.cluster());
         let options = StoreOptions { cluster, ..self.options.clone() };
 
-        // The new database keeps the format of the old one, so that an older version can still open it.
-        let format = identity::read_format(&self.shared.read().db)?.unwrap_or(identity::DATABASE_FORMAT);
         self.shared.read().db.end_rewrite();
-        let (db, loaded) = build(&self.directory, stream, &options, self.applied_index(), format)?;
+        let (db, loaded) = build(&self.directory, stream, &options, self.applied_index())?;
         let Loaded { cluster, state, history, requests } = loaded;
         let CheckedHistory { index, superseded, chains, sizes, .. } = history;
         let progress = progress(&state);
@@ -288,6 +285,7 @@ mod power_cut_tests;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::database::identity;
     use crate::{
         apply::command::Op,
         author::Author,
@@ -302,39 +300,18 @@ mod tests {
     }
 
     #[test]
-    fn only_a_database_that_older_versions_refuse_is_compressed() {
-        for (format, is_compressed) in
-            [(crate::released::OLDEST_FORMAT, false), (identity::DATABASE_FORMAT, true)]
-        {
-            let folder = tempfile::tempdir().unwrap();
-            let open = || {
-                Store::open(folder.path(), StoreOptions { ballast_bytes: 0, ..StoreOptions::default() })
-                    .unwrap()
-            };
-            open().shared.read().db.commit(vec![identity::format_row(format)]).unwrap();
-            let (mut store, value) = (open(), b"repeated ".repeat(100));
-            let then = vec![Op::Put { key: Key::from("a"), value: value.clone() }];
-            let command =
-                Command::Txn { author: Author::default(), compare: vec![], then, otherwise: vec![] };
-            store.apply(&[(1, Some(command))]).unwrap();
-            let has_value =
-                |file: &Path| std::fs::read(file).unwrap().windows(value.len()).any(|bytes| bytes == value);
-            let export = store.export().unwrap();
-            assert_eq!([has_value(&export), has_value(&folder.path().join("db-1/db"))], [!is_compressed; 2]);
+    fn database_of_a_lower_format_gets_the_current_one_when_it_is_opened() {
+        let folder = tempfile::tempdir().unwrap();
+        let open = || {
+            Store::open(folder.path(), StoreOptions { ballast_bytes: 0, ..StoreOptions::default() }).unwrap()
+        };
 
-            store.restore_from(&export).unwrap();
+        for format in 1..identity::DATABASE_FORMAT {
+            open().shared.read().db.commit(vec![identity::format_row(format)]).unwrap();
             assert_eq!(
-                has_value(&folder.path().join("db-2/db")),
-                !is_compressed,
-                "after a snapshot of another member"
+                identity::read_format(&open().shared.read().db).unwrap(),
+                Some(identity::DATABASE_FORMAT)
             );
-            drop(store);
-            let store = open();
-            assert_eq!(
-                (store.repair(), identity::read_format(&store.shared.read().db).unwrap()),
-                (None, Some(format))
-            );
-            assert_eq!(*store.reader().get(&Key::from("a")).unwrap().unwrap().value, value);
         }
     }
 

@@ -6,7 +6,6 @@ mod docs;
 mod failures;
 mod imports;
 mod json_fields;
-mod released;
 mod requests;
 mod tidy;
 mod units;

@@ -6,16 +6,14 @@
 
 use appliance_analysis::coverage::{Coverage, Interfaces};
 use appliance_analysis::evaluator::Changes;
-use appliance_cluster::records::{feature_level, host_network};
 use appliance_consensus::Raft;
 use appliance_host::interfaces::Monitor;
 use appliance_registry::policy_cache::changes;
 use appliance_registry::stored;
 use appliance_resources::host::state::HostState;
-use appliance_resources::kinds::felix_configuration::DEFAULT_INTERFACE_PREFIX;
 use appliance_resources::node_configuration::for_node;
 use appliance_resources::packet::LOOPBACK;
-use appliance_resources::protection::{self, Scope};
+use appliance_resources::protection::{self};
 use appliance_resources::{
     AnyResource, HostEndpoint, Kind, NodeReportStatus, ResourceKey, TrialState, is_visible_to_others,
 };
@@ -78,44 +76,10 @@ impl LocalHost<'_> {
     fn stored_coverage(&self) -> Coverage {
         let mut coverage = Coverage::of_report(self.report, |name| self.endpoint(name));
 
-        let older = self.older_endpoint();
-        if let Some(endpoint) = &older {
-            coverage.add_inherited(endpoint);
-        }
-
-        // The endpoint of an older `protect` can leave containers, virtual machines and pods open. These gaps are reported only after all
-        // members are upgraded: before that, `protect` cannot close them, and an older member would take them for worse gaps.
-        // `why_below` finds no reason if the cluster has reached the level.
-        if let Some(endpoint) = older
-            && let Ok(None) = feature_level::why_below(self.reader, feature_level::INTERFACES, "protect")
-            && let Ok(Some(network)) = host_network::read(self.reader, self.name)
-        {
-            coverage.add_guests(&endpoint, &network);
-
-            let level = feature_level::of_cluster(self.reader).unwrap_or_default();
-            let can_filter_pods = level >= feature_level::FILTERED_PODS;
-            coverage.add_pods(&endpoint, &network, self.open_prefixes(), can_filter_pods);
+        if let Some(endpoint) = self.endpoint(&protection::endpoint_key(self.name).name) {
+            coverage.add_inherited(&endpoint);
         }
         coverage
-    }
-
-    /// The name prefixes of the workload interfaces that are still open: the setting `interfacePrefix`. The result is empty if the cluster
-    /// has a WorkloadEndpoint, because that closes the interfaces with these prefixes.
-    fn open_prefixes(&self) -> &str {
-        if self.reader.has_any(&Key::from(ResourceKey::prefix(Kind::WorkloadEndpoint, None))) {
-            return "";
-        }
-
-        let reported = self.report.settings.iter().find(|setting| setting.name == "interfacePrefix");
-        reported.map_or(DEFAULT_INTERFACE_PREFIX, |setting| &setting.value)
-    }
-
-    /// The HostEndpoint that `protect` has written for this host, if an older version wrote it and so it covers less than a new one. The
-    /// state of such a host also depends on its network.
-    pub(crate) fn older_endpoint(&self) -> Option<HostEndpoint> {
-        let own = self.endpoint(&protection::endpoint_key(self.name).name)?;
-        let scope = Scope::of(&own)?;
-        if scope.inherited.is_empty() { None } else { Some(own) }
     }
 
     fn endpoint(&self, name: &str) -> Option<HostEndpoint> {

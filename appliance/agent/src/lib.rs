@@ -14,7 +14,6 @@ pub mod host_state;
 pub mod keys;
 pub mod listeners;
 pub mod live_trace;
-pub mod migration;
 pub mod own_network;
 pub mod questions;
 #[cfg(test)]

@@ -65,6 +65,13 @@ pub(crate) fn newer_version() -> bool {
     selected::is("newer-version")
 }
 
+/// Ends the process at once, as a power cut would, if the fault is `crash-before:STEP`.
+pub fn crash_before(step: &str) {
+    if selected::is(&format!("crash-before:{step}")) {
+        std::process::abort();
+    }
+}
+
 /// Whether only the next version can enforce an object.
 pub(crate) fn uses_newer_feature(resource: &AnyResource) -> bool {
     newer_version() && resource.meta().annotations.contains_key("appliance/newer-feature")

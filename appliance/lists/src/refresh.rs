@@ -169,7 +169,7 @@ impl<'a> Refresh<'a> {
         let reader = self.cluster.records.reader();
         let before = followed.last().entries;
 
-        // An older `ctl` knows no ListSource, so its `unblock --list` deletes the addresses and leaves the source.
+        // Somebody can delete the sets with the addresses, and leave the source.
         if !before.is_empty() && !reader.has_any(&state::parts(&self.name)) {
             let delete = format!("delete listsource {}", quoted(&self.name));
             return Some(

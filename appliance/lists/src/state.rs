@@ -54,7 +54,7 @@ pub struct Followed {
 }
 
 impl Attempt {
-    /// The problem as a message. The parts count only if they match the text, because an older member replaces only the text.
+    /// The problem as a message. The parts count only if they match the text, because a stored attempt can have the parts of an earlier one.
     pub(crate) fn problem(&self) -> Option<Message> {
         let text = self.problem.as_ref()?;
         Some(if self.problem_parts.to_string() == *text { self.problem_parts.clone() } else { text.into() })

@@ -146,10 +146,6 @@ impl Source for StoreSource<'_> {
         records::host_network::read(self.reader, host).map_err(unreadable)
     }
 
-    fn why_no_interfaces(&self) -> Result<Option<Message>, PlanError> {
-        feature_level::why_below(self.reader, feature_level::INTERFACES, "this command").map_err(unreadable)
-    }
-
     fn closes_by_default(&self) -> Result<bool, PlanError> {
         Ok(feature_level::of_cluster(self.reader).map_err(unreadable)? >= feature_level::CLOSED_BY_DEFAULT)
     }

@@ -11,7 +11,6 @@ use appliance_cluster::join::service::JoinService;
 use appliance_cluster::join::switch::JoinSettings;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::members::lost_nodes;
-use appliance_cluster::records::feature_level;
 use appliance_registry::error::ApiError;
 use appliance_registry::registry::Registry;
 use appliance_registry::warnings;
@@ -108,9 +107,9 @@ impl Api {
         self.outside_address(caller).is_none_or(|address| self.registry.admits(address).unwrap_or(false))
     }
 
-    /// The registry from which objects of this kind are read. Live NodeReports are not in the store, so they have their own.
+    /// The registry from which objects of this kind are read. NodeReports are not in the store, so they have their own.
     pub(crate) fn registry_of(&self, kind: Kind) -> Result<Registry, ApiError> {
-        if kind != Kind::NodeReport || !self.has_live_reports()? {
+        if kind != Kind::NodeReport {
             return Ok(self.registry.clone());
         }
         lost_nodes::mark(self.cluster());
@@ -177,12 +176,6 @@ impl Api {
 
     pub(crate) fn ssh_ports(&self, call: &Call<'_>) -> warnings::SshPorts<'_> {
         warnings::SshPorts { node: &self.options.node_name, ports: call.ssh_ports() }
-    }
-
-    /// Whether the nodes send their reports to the leader. Older versions write them to the store.
-    pub(crate) fn has_live_reports(&self) -> Result<bool, ApiError> {
-        let level = feature_level::of_cluster(self.registry.reader()).map_err(Status::internal)?;
-        Ok(level >= feature_level::REPLICAS)
     }
 
     /// This node's part of the cluster.

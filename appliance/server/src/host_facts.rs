@@ -6,7 +6,6 @@ use std::time::Duration;
 use appliance_agent::questions::ask_nodes::AskNodes;
 use appliance_agent::questions::{Question, host_facts};
 use appliance_analysis::diagnosis::{Facts, HostFacts, Inquiry};
-use appliance_cluster::records::feature_level::{self, DIAGNOSIS};
 use appliance_resources::compact::CollectMap;
 
 use crate::api::Api;
@@ -21,10 +20,7 @@ pub(crate) async fn ask(api: &Api, mut inquiry: Inquiry) -> Facts {
     let own = inquiry.hosts.take(&cluster.node_name);
 
     if !inquiry.hosts.is_empty() {
-        // An older node ignores the question, which would cost the whole time limit.
-        let is_understood =
-            feature_level::of_cluster(api.registry.reader()).is_ok_and(|level| level >= DIAGNOSIS);
-        let can_ask = is_understood && !cluster.restricted && api.registry.raft().status().has_quorum();
+        let can_ask = !cluster.restricted && api.registry.raft().status().has_quorum();
         let silent = silent_hosts(cluster).unwrap_or_default();
         inquiry.hosts.retain(|host| can_ask && !silent.contains(host));
     }

@@ -69,7 +69,7 @@ impl Api {
             response.headers_mut().insert(NODE_HEADER, name);
             response.headers_mut().insert(VERSION_HEADER, HeaderValue::from_static(VERSION));
         }
-        if !is_anonymous && call.ctl_version().is_some() && self.has_live_reports().unwrap_or(false) {
+        if !is_anonymous && call.ctl_version().is_some() {
             let value = if enforcement::knows_problem(self) { "true" } else { "false" };
             response.headers_mut().insert(SILENT_HOSTS_HEADER, HeaderValue::from_static(value));
         }
@@ -201,7 +201,7 @@ impl Api {
     }
 
     async fn resource<B: RequestBody>(&self, call: &Call<'_>, verb: Verb, scope: &Scope, body: B) -> Answer {
-        if scope.kind == Kind::NodeReport && self.has_live_reports()? {
+        if scope.kind == Kind::NodeReport {
             if !verb.reads() {
                 return Err(admission::node_reports_are_read_only(scope.name.as_deref()));
             }

@@ -6,7 +6,6 @@
 mod file;
 pub(crate) mod flags;
 pub(crate) mod layers;
-pub(crate) mod released;
 pub(crate) mod setting;
 pub(crate) mod sources;
 pub(crate) mod table;
@@ -21,6 +20,7 @@ use appliance_cluster::peers::own_addresses::OwnAddresses;
 use appliance_cluster::running::member::RaftSettings;
 
 use self::table::TRAFFIC_MB_MAX;
+use crate::migrate::node_name::misread_name;
 
 use self::layers::Layers;
 use self::setting::{Source, Values};
@@ -34,7 +34,7 @@ pub(crate) fn resolve(layers: &Layers) -> Result<Config, String> {
     // Validate the node name. A name in a file that an older release has misread, such as `NO`, passes here, because it can belong to an
     // existing node. A first start refuses it later.
     let is_in_file = matches!(values.0["node-name"].source, Source::File(_));
-    values.optional("node-name", |name| match released::misread_name(name).filter(|_| is_in_file) {
+    values.optional("node-name", |name| match misread_name(name).filter(|_| is_in_file) {
         Some(stored) => Ok(stored),
         None => parse_node_name(name),
     })?;

@@ -1,7 +1,6 @@
 //! The objects that every cluster has: tiers, the default profile, and the settings.
 //!
-//! Each member creates the missing ones at each start. An existing object is changed only if an older version wrote it in a way
-//! that Calico's programs do not accept.
+//! Each member creates the missing ones at each start.
 
 use std::time::Duration;
 
@@ -11,19 +10,14 @@ use appliance_cluster::retry::Retry;
 use appliance_registry::error::ApiError;
 use appliance_registry::registry::Registry;
 use appliance_registry::write::Write;
+use appliance_resources::kinds::cluster_information::CLUSTER_TYPE;
 use appliance_resources::{
     Action, AnyResource, ClusterInformation, ClusterInformationSpec, FelixConfiguration, Node, NodeAddress,
     NodeSpec, ObjectMeta, Profile, ProfileSpec, Reason, Rule, Tier, TierAction, TierSpec,
 };
 
-use super::released;
-
 /// The reason that is stored with each revision.
 const REASON: &str = "objects of a new cluster";
-
-/// Calico's programs write the ClusterInformation again if its type does not contain `kdd`. They refuse to work if
-/// `calicoVersion` is not their own version, so it stays empty.
-const CLUSTER_TYPE: &str = "appliance,kdd";
 
 /// How long a write is repeated while there is no leader, or the queue is full.
 const RETRY: Retry = Retry { timeout: Duration::from_secs(60), pause: Duration::from_millis(100) };
@@ -86,11 +80,7 @@ pub(crate) async fn create_all(
             tracing::info!("created the default object {key}");
         }
     }
-
-    let correct =
-        || released::correct_cluster_information(registry, author::node(node_name, REASON), CLUSTER_TYPE);
-    let corrected = RETRY.run(is_temporary, correct).await;
-    corrected.map_err(|error| format!("cannot correct the ClusterInformation: {error}"))
+    Ok(())
 }
 
 /// Creates the object unless it exists. Returns whether this call has created it.
@@ -121,8 +111,6 @@ mod tests {
     use std::cell::Cell;
 
     use appliance_resources::Status;
-    use appliance_server::harness::{Harness, Reply};
-    use serde_json::json;
 
     use super::*;
 
@@ -161,28 +149,6 @@ mod tests {
         let AnyResource::Node(node) = all().pop().expect("objects") else { panic!("the node comes last") };
         let addresses: Vec<&str> = node.spec.addresses.iter().map(|a| a.address.as_str()).collect();
         assert_eq!(addresses, ["10.0.0.1"]);
-    }
-
-    #[tokio::test]
-    async fn cluster_information_of_an_older_version_is_corrected() {
-        let api = Harness::start().await;
-        let spec = |information: &Reply| information.value()["spec"].clone();
-        let old =
-            json!({"spec": {"clusterGUID": "c0ffee", "clusterType": "appliance", "calicoVersion": "v0.1.0"}});
-        api.merge("clusterinformations/default", old).await;
-        create_all(&api.registry, "n1", Vec::new()).await.unwrap();
-        let corrected = api.get("clusterinformations/default").await;
-        assert_eq!(spec(&corrected), json!({"clusterGUID": "c0ffee", "clusterType": "appliance,kdd"}));
-
-        // Values of other programs stay.
-        let own = json!({"spec": {"clusterType": "kdd,typha", "calicoVersion": "v3.32.1"}});
-        let changed = api.merge("clusterinformations/default", own).await;
-        create_all(&api.registry, "n1", Vec::new()).await.unwrap();
-        assert_eq!(api.get("clusterinformations/default").await.version(), changed.version());
-
-        assert_eq!(api.delete("clusterinformations/default", json!({})).await.code, 200);
-        create_all(&api.registry, "n1", all()).await.unwrap();
-        assert_eq!(spec(&api.get("clusterinformations/default").await)["datastoreReady"], true);
     }
 
     #[tokio::test]

@@ -12,7 +12,6 @@ pub(crate) mod logging;
 mod port_alarms;
 mod queued_bans;
 mod refused_joins;
-mod released;
 pub(crate) mod running_node;
 pub(crate) mod signals;
 pub(crate) mod start_mode;

@@ -24,8 +24,9 @@ use appliance_cluster::records::MemberId;
 use appliance_cluster::recovery::reseed::{self, ReseedError};
 use tokio::time::timeout;
 
+use crate::config::Config;
 use crate::config::setting::Source;
-use crate::config::{Config, released};
+use crate::migrate::node_name::misread_name;
 
 /// The start does not wait longer for the host that `--join` names. All hosts may start at the same time.
 const JOIN_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -281,9 +282,8 @@ fn check_flags(stored: &NodeIdentity, inputs: &Inputs) -> Result<(), StartModeEr
     let Some((name, source)) = &inputs.node_name else { return Ok(()) };
 
     // An earlier version may have read the name in the configuration file as another one, and stored that.
-    let was_misread = || {
-        matches!(source, Source::File(_)) && released::misread_name(name).as_ref() == Some(&stored.node_name)
-    };
+    let was_misread =
+        || matches!(source, Source::File(_)) && misread_name(name).as_ref() == Some(&stored.node_name);
     if *name == stored.node_name || was_misread() {
         return Ok(());
     }

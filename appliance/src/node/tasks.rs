@@ -109,7 +109,7 @@ pub(super) fn of_policy(
     tasks.spawn("silent hosts", silence_recorder::run(cluster.clone(), registry.clone()));
     tasks.spawn("SSH search", ssh_follower::report_moves(cluster.clone(), registry.clone()));
     tasks.spawn("SSH moves", ssh_follower::apply_moves(cluster.clone(), registry.clone()));
-    tasks.spawn("migration", appliance_agent::migration::run(cluster.clone(), registry.clone()));
+    tasks.spawn("migration", crate::migrate::run(cluster.clone(), registry.clone()));
     tasks.spawn("site addresses", site_sets::run(registry.clone(), node_name.clone()));
     tasks.spawn("local rules", registry.local_rules().clone().remove_expired());
     tasks.spawn(

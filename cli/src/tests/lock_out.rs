@@ -160,7 +160,7 @@ fn trial_does_not_reuse_the_preview_of_a_direct_write() {
     node.answers(preview, 201, json!({"status": {"changed": false}}));
     node.answers("POST /apis/appliance/v1/commands", 201, json!({"status": {"changed": false}}));
 
-    node.ctl("undo 5 --detach");
+    node.ctl("undo 5 --detach", "");
     let previews = node.sent().into_iter().filter(|(request, _)| request == preview);
     assert_eq!(Vec::from_iter(previews.map(|(_, body)| body["spec"]["trial"].is_string())), [false, true]);
 }

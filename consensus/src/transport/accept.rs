@@ -35,6 +35,7 @@ use super::{
     },
 };
 use crate::panics::lock;
+use crate::transport::wire::hello::PROTOCOL_OLDEST;
 
 /// Wait after a failed accept, for example when the process has no file descriptor left.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
@@ -194,7 +195,7 @@ async fn receive_hello(
         return Err(HandshakeError::RejectedByPeer(Rejection::read(&first.body)));
     }
 
-    let oldest = *shared.options.oldest_protocol.borrow();
+    let oldest = PROTOCOL_OLDEST;
     let hello = Hello::read(&first, oldest).map_err(|error| match error {
         HelloError::NotHello => HandshakeError::NotPeer,
         HelloError::Protocol => HandshakeError::Rejected(Rejection::Protocol { oldest, newest: PROTOCOL }),

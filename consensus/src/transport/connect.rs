@@ -31,6 +31,7 @@ use super::{
     },
 };
 use crate::panics::lock;
+use crate::transport::wire::hello::PROTOCOL_OLDEST;
 
 /// Time limit for the entry. A proxy adds round trips, and a load balancer may try a lost member first.
 const ENTRY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -67,17 +68,14 @@ pub(crate) struct Established {
 /// the hello is sent. Otherwise a change during the handshake would reach the peer only with the next connection, which can be hours later.
 pub(crate) struct HelloSettings {
     pub(crate) advertise: watch::Receiver<Vec<String>>,
-    pub(crate) oldest_protocol: watch::Receiver<u32>,
 }
 
 impl HelloSettings {
     fn watch(shared: &Shared) -> HelloSettings {
         let mut advertise = shared.options.advertise.clone();
-        let mut oldest_protocol = shared.options.oldest_protocol.clone();
 
         advertise.mark_unchanged();
-        oldest_protocol.mark_unchanged();
-        HelloSettings { advertise, oldest_protocol }
+        HelloSettings { advertise }
     }
 }
 
@@ -278,7 +276,7 @@ async fn exchange_hellos(
     own: Hello,
     address: &str,
 ) -> Result<u64, HandshakeError> {
-    let (member, oldest) = (peer.member, *shared.options.oldest_protocol.borrow());
+    let (member, oldest) = (peer.member, PROTOCOL_OLDEST);
     own.write(oldest, connection.writer.out());
     connection.writer.flush().await?;
 

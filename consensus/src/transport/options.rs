@@ -46,8 +46,6 @@ pub struct Options {
     pub reports: mpsc::Sender<NodeReport>,
     /// Receives the questions to this node, see [`super::TransportStatus::ask_all`].
     pub questions: mpsc::Sender<NodeQuestion>,
-    /// The oldest protocol version that peers must support. Others are rejected.
-    pub oldest_protocol: watch::Receiver<u32>,
     /// The `SO_PRIORITY` of outgoing connections, by which the firewall of this host can recognise them.
     pub socket_priority: u32,
     /// The nodes that may only follow, and report about themselves.

@@ -208,8 +208,7 @@ async fn send_until_end(
         ended = receive_rejection(&mut connection.reader) => ended,
         ended = write_queued(shared, peer, &mut connection.writer) => ended,
         () = peer.replaced(incarnation) => Ended::Restarted,
-        // The next handshake finds out whether the peer is too old.
-        Ok(()) = settings.oldest_protocol.changed() => Ended::Outdated,
+
         // The next hello has the new addresses of this member.
         Ok(()) = settings.advertise.changed() => Ended::Outdated,
     }

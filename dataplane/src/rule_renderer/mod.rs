@@ -65,7 +65,6 @@ mod past_docker;
 mod policy_chains;
 mod policy_lists;
 mod protected_host;
-mod released;
 mod rule_matches;
 pub(crate) mod samples;
 mod sections;

@@ -37,7 +37,7 @@ use crate::rule_renderer::alternatives::{self, Conditions};
 use crate::rule_renderer::failsafe_groups::FailsafeGroup;
 use crate::rule_renderer::names::NAT_PREFIX;
 use crate::rule_renderer::rule_matches::in_nets;
-use crate::rule_renderer::{TableBuilder, ipvs, released, samples};
+use crate::rule_renderer::{TableBuilder, ipvs, samples};
 
 const PREROUTING: &str = "nat-prerouting";
 const POSTROUTING: &str = "nat-postrouting";
@@ -410,9 +410,7 @@ fn add_forward_chain(
         rules.push(with("severed", &[Expr::Severed], Expr::drop()));
 
         let accept = |label: &'static str, matches: &[Expr]| with(label, matches, Expr::accept());
-        rules.extend(
-            known_connections(table, guard).iter().map(|matches| accept("known connections", matches)),
-        );
+        rules.push(accept("known connections", &known_connections(table)));
         rules.push(accept("the node has switched on only IPv4", &[Expr::NfProto(Family::V6)]));
         rules.extend(to_targets.iter().map(|matches| accept("forwarded port", matches)));
 
@@ -441,18 +439,12 @@ fn add_forward_chain(
     add_chain(table, FORWARD, Some(Hook::filter(HookPoint::Forward, priority)), rules);
 }
 
-/// The matches for the later packets of connections that the guard has admitted. It must not accept every reply: if only one
+/// Matches the later packets of connections that the guard has admitted. It must not accept every reply: if only one
 /// interface had forwarded before, the replies would complete a path that no rule names.
-fn known_connections(table: &TableBuilder<'_>, guard: &Guard) -> Vec<Vec<Expr>> {
+fn known_connections(table: &TableBuilder<'_>) -> Vec<Expr> {
     let known = Expr::CtState(vec![CtState::Established, CtState::Related]);
-    if !table.options.labels {
-        return vec![vec![known]];
-    }
 
-    // This match is safe only if no interface forwards by itself, because the NAT of another table could otherwise complete such a path.
-    let unlabelled = guard.forwarding.is_empty().then(|| released::unlabelled_nat_connections(known.clone()));
-
-    unlabelled.into_iter().chain([vec![known, Expr::HasLabel(OF_NAT)]]).collect()
+    if table.options.labels { vec![known, Expr::HasLabel(OF_NAT)] } else { vec![known] }
 }
 
 /// Labels the connection if the kernel can do that, and then runs the action.

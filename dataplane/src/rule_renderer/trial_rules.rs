@@ -18,7 +18,7 @@ use appliance_resources::compact::CollectMap;
 use crate::nft::actual::Actual;
 use crate::nft::{Chain, Element, Elements, Expr, Family, Hook, Rule, Ruleset, Set, SetKind};
 use crate::policy::Settings;
-use crate::rule_renderer::{names, released};
+use crate::rule_renderer::{disarm_rules, names};
 
 /// The set of the address families whose packets meet the trial.
 pub(crate) const SWITCH: &str = "trial";
@@ -108,7 +108,8 @@ pub(crate) fn remove(table: &mut Actual) {
 
     // Each base chain loses its switch, and the chains that exist only for the trial are removed.
     table.chains.retain(|name, chain| {
-        let place = released::position_of_trial_switch(chain);
+        // The switch is the first rule, but a saved ruleset can have the rule for disarming before it.
+        let place = usize::from(chain.rules.first().is_some_and(|first| first.is(&disarm_rules::rule())));
         let has_switch = chain.rules.get(place).is_some_and(|found| found.is(&switch(name)));
         if has_switch {
             chain.rules.remove(place);

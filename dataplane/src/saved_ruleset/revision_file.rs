@@ -34,13 +34,10 @@ pub fn last_revision(directory: &Path) -> Option<u64> {
 pub(super) fn read(directory: &Path) -> Option<RevisionRecord> {
     let text = fs::read_to_string(directory.join(REVISION_FILE)).ok()?;
     // After a crash, the end of a longer line can follow.
-    if let Some(words) = text.split_inclusive('\n').next().and_then(checksum::verify_line) {
-        let (revision, saved) = words.split_once(' ')?;
-        return Some(RevisionRecord { revision: revision.parse().ok()?, saved: saved == SAVED });
-    }
-    // Older versions wrote only the revision.
-    let revision = text.strip_suffix('\n')?.parse().ok()?;
-    Some(RevisionRecord { revision, saved: false })
+    let words = text.split_inclusive('\n').next().and_then(checksum::verify_line)?;
+    let (revision, saved) = words.split_once(' ')?;
+
+    Some(RevisionRecord { revision: revision.parse().ok()?, saved: saved == SAVED })
 }
 
 /// Writes the file, or deletes it if that fails, because an older revision would be wrong.

@@ -9,15 +9,12 @@ use std::net::IpAddr;
 
 use appliance_resources::host::state::{Gap, GapKind, HostState, Protection};
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
-use appliance_resources::name_list::{NAMED_MAX, first_names};
-use appliance_resources::network::{Arrival, HostNetwork};
 use appliance_resources::packet::LOOPBACK;
-use appliance_resources::protection::{Bridge, Forwarding, Opening, Scope, is_migrated};
+use appliance_resources::protection::{Opening, Scope, is_migrated};
 use appliance_resources::{
     AnyResource, EndpointState, EnforcementState, HostEndpoint, Kind, Message, MissingModule,
     NodeReportStatus,
 };
-use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use crate::evaluator::Changes;
@@ -94,25 +91,21 @@ impl Coverage {
         coverage
     }
 
-    /// Adds the gaps of an endpoint that an older `protect` has written. Such an endpoint does not filter all traffic of *guests*, which are
-    /// the containers and virtual machines behind the host's bridges.
-    pub fn add_guests(&mut self, endpoint: &HostEndpoint, network: &HostNetwork) {
-        let Some(scope) = Scope::of(endpoint) else { return };
-        let bypasses = [self.bypass_of_guests(&scope, network), self.bypass_of_neighbours(&scope, network)];
-
-        let can_close_now = true;
-        for bypass in bypasses.into_iter().flatten() {
-            self.add_bypass(endpoint, &bypass, can_close_now);
-        }
-    }
-
-    /// Adds a gap for each default of an older release that the migration has left open, with the commands that choose.
+    /// Adds a gap for each opening that the endpoint has inherited, with the commands that choose.
     pub fn add_inherited(&mut self, endpoint: &HostEndpoint) {
         let protect = |flags: &str| format!("protect {}{flags}", endpoint.spec.node);
 
-        for opening in
-            Opening::of(endpoint).into_iter().filter(|_| is_migrated(endpoint) && !endpoint.is_observed())
+        let openings = if endpoint.is_observed() { Default::default() } else { Opening::of(endpoint) };
+
+        if [Opening::Guests, Opening::Bridges, Opening::Pods].iter().any(|opening| openings.contains(opening))
         {
+            let problem = "an older version has protected it, so guests, pods or containers can pass without a rule; to close that: ";
+            let message = Message::from(problem).ctl(protect(""));
+            self.other_gaps.push(Gap::new(GapKind::Guests, &endpoint.metadata.name, message));
+        }
+
+        // The other openings were the defaults of the last release, so they are named only if the migration has kept them.
+        for opening in openings.into_iter().filter(|_| is_migrated(endpoint)) {
             let message = match opening {
                 Opening::Forwarding => Message::from("the upgrade has kept --forward open, so neighbours reach the networks behind it; to keep that: ")
                     .ctl(protect(" --forward open"))
@@ -124,79 +117,9 @@ impl Coverage {
                     .ctl(protect("")),
                 Opening::SharedBridges => Message::from("the upgrade has kept DNS and DHCP open for all machines at a bridge that has a network card; to close them: ")
                     .ctl(protect("")),
-                // These are named only while traffic can use them.
                 Opening::Guests | Opening::Bridges | Opening::Pods => continue,
             };
             self.other_gaps.push(Gap::new(GapKind::Inherited, &endpoint.metadata.name, message));
-        }
-    }
-
-    /// Adds the gap of an older endpoint that does not filter the pods at the interfaces with these prefixes. `protect` closes
-    /// it only in a cluster that `is_upgraded`.
-    pub fn add_pods(
-        &mut self,
-        endpoint: &HostEndpoint,
-        network: &HostNetwork,
-        prefixes: &str,
-        is_upgraded: bool,
-    ) {
-        let is_open = Scope::of(endpoint).is_some_and(|scope| scope.inherits(Opening::Pods));
-
-        if let Some(prefix) = network.prefix_in_use(prefixes)
-            && is_open
-        {
-            self.add_bypass(endpoint, &format!("the pods at {prefix}* reach all its ports"), is_upgraded);
-        }
-    }
-
-    /// Adds the gap for a *bypass*, which is a clause that says who reaches what without a rule.
-    fn add_bypass(&mut self, endpoint: &HostEndpoint, bypass: &str, can_close_now: bool) {
-        let condition = if can_close_now { "" } else { " once all members are upgraded" };
-        let problem = format!(
-            "an older version has protected it, so {bypass} without a rule; to close that{condition}: "
-        );
-        let message = Message::from(problem).ctl(format!("protect {}", endpoint.spec.node));
-
-        self.other_gaps.push(Gap::new(GapKind::Guests, &endpoint.metadata.name, message));
-    }
-
-    /// Describes the containers that other machines reach without a rule, if there are any.
-    fn bypass_of_neighbours(&self, scope: &Scope, network: &HostNetwork) -> Option<String> {
-        let mut open = network.found_bridges();
-        open.retain(|name, found| {
-            scope.leaves_open(Some(found)) && self.covered().all(|covered| covered != name)
-        });
-        let is_forwarding = network.forwards_ipv4 || network.forwards_ipv6;
-        if open.is_empty() || !is_forwarding {
-            return None;
-        }
-
-        Some(format!("neighbours reach the containers on {}", first_names(open.keys(), NAMED_MAX)))
-    }
-
-    /// Describes what guests reach without a rule, if there is anything.
-    fn bypass_of_guests(&self, scope: &Scope, network: &HostNetwork) -> Option<String> {
-        if !scope.inherits(Opening::Guests) {
-            return None;
-        }
-
-        let has_own_endpoint = |name: &str| self.covered().any(|covered| covered == name);
-        let mut bridges: Vec<_> = network.links().collect();
-        bridges.retain(|(name, own)| {
-            scope.bridge(name).is_some() && !has_own_endpoint(name) && network.forwards(own.addr())
-        });
-        let of_kind = |kind| bridges.iter().find(|(name, _)| scope.bridge(name) == Some(kind));
-        if let Some((name, _)) =
-            bridges.iter().find(|(name, own)| reaches_published_port(network, name, *own))
-        {
-            Some(format!("the guests on {name} reach published ports"))
-        } else if let (Some((machines, _)), Some((containers, _))) =
-            (of_kind(Bridge::Machines), of_kind(Bridge::Containers))
-            && scope.forwarding != Forwarding::Closed
-        {
-            Some(format!("the guests on {machines} reach the containers on {containers}"))
-        } else {
-            None
         }
     }
 
@@ -327,32 +250,6 @@ impl EndpointCoverage {
         let error = interfaces.is_empty().then(|| "it applies to no interface with an address".to_owned());
         EndpointCoverage { interface_name, interfaces, is_observed, error }
     }
-}
-
-/// Whether a DNAT rule translates the packets of a guest to an address of the host. Docker excludes the bridge of the container.
-fn reaches_published_port(network: &HostNetwork, bridge: &str, link: IpNet) -> bool {
-    let own: Vec<IpAddr> = network
-        .links()
-        .map(|(_, own)| own.addr())
-        .filter(|own| own.is_ipv4() == link.addr().is_ipv4())
-        .collect();
-
-    network.published().filter(|published| published.at.is_none() && published.target.is_some()).any(
-        |published| {
-            own.iter().any(|own| {
-                let destination = (*own, published.port).into();
-                let arrival = Arrival {
-                    interface: Some(bridge),
-                    protocol: published.protocol,
-                    source: link.network(),
-                    destination,
-                    is_local: true,
-                };
-                let translation = arrival.translate(&network.nat);
-                translation.found.is_some() || translation.doubt.is_some()
-            })
-        },
-    )
 }
 
 /// Whether changes replace the object that causes a gap.

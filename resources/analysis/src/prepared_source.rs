@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use appliance_planner::plan::without_list_content;
 use appliance_planner::source::{PlanError, Source};
 use appliance_resources::network::HostNetwork;
-use appliance_resources::{AnyResource, Kind, Labels, Message, ResourceKey};
+use appliance_resources::{AnyResource, Kind, Labels, ResourceKey};
 use ipnet::IpNet;
 
 use crate::evaluator::Changes;
@@ -44,10 +44,6 @@ impl Source for PreparedSource<'_> {
     }
 
     fn network(&self, _: &str) -> Result<Option<HostNetwork>, PlanError> {
-        Ok(None)
-    }
-
-    fn why_no_interfaces(&self) -> Result<Option<Message>, PlanError> {
         Ok(None)
     }
 

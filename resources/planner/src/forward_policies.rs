@@ -3,9 +3,8 @@
 //! The usual case is Docker, whose FORWARD chain drops all packets that are not for its containers. The check predicts the drops twice: for
 //! the new rules as they are, and for the same rules with `--past-docker`. If a drop disappears, the warning advises that flag.
 
-use appliance_resources::address::Family;
 use appliance_resources::command::{CommandWarning, WarningReason};
-use appliance_resources::host::other_firewalls::{DOCKER, ForeignDrop};
+use appliance_resources::host::other_firewalls::ForeignDrop;
 use appliance_resources::nat::Nat;
 use appliance_resources::network::{ForeignDrops, HostNetwork};
 use appliance_resources::rule::options::RuleOptions;
@@ -38,18 +37,6 @@ pub(crate) fn compare(
 ) -> Result<(), PlanError> {
     let new = Forwarded::of(keys.iter().filter_map(|key| plan.object(key)));
 
-    // An older node reports only that Docker filters, and not its rules.
-    if network.forward_policies.is_empty()
-        && network.forward_filters.contains(DOCKER)
-        && new.needs_forwarding()
-    {
-        let message = format!(
-            "Docker on {} drops the forwarded packets that are not for its containers. To let these connections pass, upgrade all \
-             hosts, and repeat the command with --past-docker",
-            host.name
-        );
-        plan.warn(WarningReason::OtherFirewall, message);
-    }
     if new.drops_in(network).is_empty() {
         return Ok(());
     }
@@ -122,12 +109,6 @@ impl Forwarded {
             }
         }
         all
-    }
-
-    fn needs_forwarding(&self) -> bool {
-        let forwards = |nat: &Nat| Family::ALL.into_iter().any(|family| nat.needs_forwarding(family));
-
-        !self.rules.is_empty() || self.nat.iter().any(forwards)
     }
 
     /// The same rules with `--past-docker`.

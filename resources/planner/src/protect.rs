@@ -82,8 +82,6 @@ pub struct Protect {
 pub(crate) struct Stored {
     pub(crate) endpoints: Vec<AnyResource>,
     pub(crate) configurations: Vec<FelixConfiguration>,
-    /// Why the cluster cannot enforce interfaces and the settings for guests yet. `None` if it can.
-    why_no_interfaces: Option<Message>,
 }
 
 impl Protect {
@@ -176,12 +174,6 @@ impl Protect {
         host: &str,
         search: &SshSearch,
     ) -> Result<(), PlanError> {
-        if let Some(why) = &stored.why_no_interfaces
-            && (self.names_interfaces() || self.forwarding == Some(Forwarding::Closed))
-        {
-            return Err(why.clone().into());
-        }
-
         if !source.closes_by_default()? {
             self.check_during_upgrade(plan)?;
         }
@@ -481,7 +473,6 @@ impl Stored {
     pub(crate) fn read(source: &dyn Source) -> Result<Stored, PlanError> {
         let configurations = source.list(Kind::FelixConfiguration, "")?;
         Ok(Stored {
-            why_no_interfaces: source.why_no_interfaces()?,
             endpoints: source.list(Kind::HostEndpoint, "")?,
             configurations: configurations.iter().filter_map(as_configuration).cloned().collect(),
         })

@@ -86,9 +86,6 @@ pub trait Source {
     /// The network of a host. `None` if it has not described it.
     fn network(&self, host: &str) -> Result<Option<HostNetwork>, PlanError>;
 
-    /// Why the cluster cannot enforce interfaces in rules and the settings for guests and forwarding yet. `None` if it can.
-    fn why_no_interfaces(&self) -> Result<Option<Message>, PlanError>;
-
     /// Whether all members can close the openings that older releases leave.
     fn closes_by_default(&self) -> Result<bool, PlanError> {
         Ok(true)

@@ -234,10 +234,6 @@ mod tests {
             Ok(None)
         }
 
-        fn why_no_interfaces(&self) -> Result<Option<appliance_resources::Message>, PlanError> {
-            Ok(None)
-        }
-
         fn member_addresses(&self) -> Result<Vec<IpAddr>, PlanError> {
             Ok(Vec::new())
         }

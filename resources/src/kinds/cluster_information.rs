@@ -7,6 +7,10 @@ use super::{
 };
 use crate::schema::object;
 
+/// The type of our clusters. Calico's programs write the ClusterInformation again if its type does not contain `kdd`. They refuse to work if
+/// `calicoVersion` is not their own version, so it stays empty.
+pub const CLUSTER_TYPE: &str = "appliance,kdd";
+
 kind! {
     /// The identity of the cluster. Only the object with the name default is used.
     ClusterInformation {

@@ -34,7 +34,7 @@ pub struct Status {
     pub details: Option<StatusDetails>,
     /// The HTTP status.
     pub code: u16,
-    /// The typed facts about an error, for `ctl`. Nodes up to version 0.5.0 do not send them.
+    /// The typed facts about an error, for `ctl`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<Box<Failure>>,
 }
@@ -165,14 +165,6 @@ impl Status {
     /// Sets the cause by which clients recognise this error.
     pub fn with_cause(mut self, cause: FailureCause) -> Status {
         self.failure_mut().cause = cause;
-
-        // Clients of earlier releases look for these causes in `details`.
-        if matches!(cause, FailureCause::NoQuorum | FailureCause::PolicyTestsRunning | FailureCause::LockOut)
-        {
-            let reason = cause.as_str().to_owned();
-            let cause = StatusCause { reason, message: self.message.clone(), field: String::new() };
-            self.details.get_or_insert_default().causes.push(cause);
-        }
         self
     }
 

@@ -112,15 +112,6 @@ pub fn policy(object: &AnyResource, key: &ResourceKey) -> Option<AnyResource> {
     Some(build(metadata, selector, &nat))
 }
 
-/// Whether this is a NatPolicy that gives a valid policy only with the adjustments in [`policy`]. Older versions lack them and would close
-/// their host, so such an object needs a feature level.
-pub fn exceeds_policy_limits(object: &AnyResource) -> bool {
-    let AnyResource::NatPolicy(stored) = object else { return false };
-    let Some(nat) = Nat::of(stored) else { return false };
-
-    build(ObjectMeta::named(&nat.name), among_protected(&stored.spec.selector), &nat).validate().is_err()
-}
-
 /// Restricts a selector to the endpoints of protected hosts.
 fn among_protected(selector: &str) -> String {
     format!("has({PROTECTED}) && ({selector})")

@@ -18,7 +18,6 @@ use crate::apply::requests::Requests;
 use crate::author::Author;
 use crate::codec::{self, Kind};
 use crate::database::db::Db;
-use crate::database::identity;
 use crate::database::layout::Row;
 use crate::delta::{Delta, LARGE_VALUE_BYTES};
 use crate::error::Fatal;
@@ -349,8 +348,6 @@ impl<'a> Batch<'a> {
         if let Mutation::Delta { .. } = entry.mutation {
             self.chains.extend(key, replaced);
 
-            // An older version cannot read a delta, and must refuse the database from here on.
-            self.rows.push(identity::format_row(identity::DATABASE_FORMAT));
             return 0;
         }
         self.superseded.extend(self.chains.end(key, replaced, *revision, saturated(record.value.len())));

@@ -59,15 +59,6 @@ impl Db {
         Ok(Db { writer, sled, durable: AtomicU64::new(0), _lock: lock })
     }
 
-    /// Compresses new rows and exports from now on. Only for a database that older versions refuse to open.
-    pub(crate) fn start_compression(&self) {
-        self.sled.compresses.store(true, Ordering::Relaxed);
-    }
-
-    pub(crate) fn compresses(&self) -> bool {
-        self.sled.compresses.load(Ordering::Relaxed)
-    }
-
     /// Reads one row.
     pub(crate) fn get(&self, tree: Tree, key: &[u8]) -> Result<Option<IVec>, Fatal> {
         self.failure()?;

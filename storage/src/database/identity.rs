@@ -17,8 +17,8 @@ const FORMAT_KEY: &[u8] = b"format";
 /// Key of the cluster id in `meta`.
 const CLUSTER_KEY: &[u8] = b"cluster";
 
-/// The format of a new database. It may have deltas and compressed rows. Older versions refuse to open it, and do not take it for damaged.
-/// [`crate::released`] describes the earlier formats.
+/// The format of a database. Format 1 has only whole values in plain rows, 2 adds deltas, and 3 adds compressed rows. So a database of a
+/// lower format is valid in this one too, and gets this number when it is opened.
 pub(crate) const DATABASE_FORMAT: u32 = 3;
 
 /// The row of the format.
@@ -29,8 +29,8 @@ pub(crate) fn format_row(format: u32) -> Row {
 }
 
 /// The rows of a new database.
-pub(crate) fn rows(format: u32, cluster: Option<ClusterId>) -> Vec<Row> {
-    let mut rows = vec![format_row(format)];
+pub(crate) fn rows(cluster: Option<ClusterId>) -> Vec<Row> {
+    let mut rows = vec![format_row(DATABASE_FORMAT)];
     if let Some(ClusterId(id)) = cluster {
         rows.extend(chunk::put_rows(Tree::Meta, CLUSTER_KEY, &id));
     }

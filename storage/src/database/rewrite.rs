@@ -101,7 +101,7 @@ fn copy_tree(
     Ok(false)
 }
 
-/// The directory in which the copy is built. Older versions ignore it.
+/// The directory in which the copy is built.
 fn copy_path(database: &Path) -> PathBuf {
     database.with_file_name("rewrite")
 }

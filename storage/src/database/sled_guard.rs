@@ -9,10 +9,7 @@ use std::{
     os::unix::fs::MetadataExt,
     panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
-    sync::{
-        Arc, Mutex, OnceLock, PoisonError, RwLock,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, Mutex, OnceLock, PoisonError, RwLock},
     time::Duration,
 };
 
@@ -42,8 +39,6 @@ pub(super) struct SledGuard {
     path: PathBuf,
     opened: RwLock<Arc<Opened>>,
     failed: OnceLock<Fatal>,
-    /// Whether new rows are compressed.
-    pub(super) compresses: AtomicBool,
     /// Locked while a rewrite exchanges the directories. The open file is not at its path during that time.
     pub(super) exchanging: Mutex<()>,
     #[cfg(test)]
@@ -84,7 +79,6 @@ impl SledGuard {
             path: path.to_owned(),
             opened: RwLock::new(Arc::new(Opened { sled, trees, main })),
             failed: OnceLock::new(),
-            compresses: AtomicBool::new(false),
             exchanging: Mutex::new(()),
             #[cfg(test)]
             writes_left: usize::MAX.into(),
@@ -142,14 +136,17 @@ impl SledGuard {
 
     fn stored_value(&self, row: &RowRef<'_>) -> Option<sled::IVec> {
         let value = row.value?;
-        Some(if self.compresses.load(Ordering::Relaxed) { compress(row.tree, value) } else { value.clone() })
+        Some(compress(row.tree, value))
     }
 
     /// Stops the database when `writes_left` is used up, as a power cut would.
     #[cfg(test)]
     fn count_write(&self) -> Result<(), Fatal> {
-        let counted =
-            self.writes_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
+        let counted = self.writes_left.fetch_update(
+            std::sync::atomic::Ordering::Relaxed,
+            std::sync::atomic::Ordering::Relaxed,
+            |left| left.checked_sub(1),
+        );
         counted.map(drop).map_err(|_| self.fail(Fatal::Sled("the power is cut".to_owned())))
     }
 

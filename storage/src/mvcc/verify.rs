@@ -204,8 +204,6 @@ pub(crate) struct CheckedHistory<I = Index> {
     pub(crate) superseded: VecDeque<Superseded>,
     pub(crate) chains: Chains,
     pub(crate) sizes: HistorySizes,
-    /// Whether any entry is a delta, which a database of an older format must not have.
-    pub(crate) has_deltas: bool,
 }
 
 impl<'a, I: CurrentRecords> HistoryCheck<'a, I> {
@@ -216,7 +214,6 @@ impl<'a, I: CurrentRecords> HistoryCheck<'a, I> {
             superseded: VecDeque::new(),
             chains: Chains::default(),
             sizes: HistorySizes::new(state.first_retained()),
-            has_deltas: false,
         };
         let (position, records) = (Position::first(state), Fingerprint::default());
         HistoryCheck { state, position, history, records, broken_chains: BTreeSet::new() }
@@ -238,10 +235,9 @@ impl<'a, I: CurrentRecords> HistoryCheck<'a, I> {
     /// Adds the next entry of a range, before the range itself is added.
     pub(crate) fn add_entry(&mut self, entry: CheckedEntry) -> Result<(), String> {
         let CheckedEntry { at, key, written, before, overhead_bytes } = entry;
-        let CheckedHistory { index, superseded, chains, sizes, has_deltas } = &mut self.history;
+        let CheckedHistory { index, superseded, chains, sizes } = &mut self.history;
         let replaced = index.find(&key);
         let is_delta = written.as_ref().is_some_and(|written| written.delta_bytes.is_some());
-        *has_deltas |= is_delta;
 
         // The entry must name the current record of its key as the one that it replaced.
         let follows = replaced.map(|(counters, _)| counters.at) == before;

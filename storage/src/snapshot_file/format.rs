@@ -21,7 +21,6 @@ use crate::{
     error::SnapshotError,
     mvcc::state::State,
     options::ClusterId,
-    released,
 };
 
 const MAGIC: &[u8; 8] = b"applsnap";
@@ -30,7 +29,7 @@ const HASH_BYTES: usize = 32;
 /// Maximum size of a frame. Rows are smaller than 6 KiB.
 const FRAME_BYTES_MAX: usize = 64 * 1024;
 
-// The kinds of frames. Kind 1 is `released::FRAME_HEAD_WITHOUT_CHECKSUM`.
+// The kinds of frames.
 const FRAME_ROW: u8 = 2;
 const FRAME_END: u8 = 3;
 const FRAME_HEAD: u8 = 4;
@@ -125,7 +124,6 @@ impl<R: Read> FrameReader<R> {
         let (kind, payload) = frames.frame()?;
         let head = match kind {
             FRAME_HEAD => verify_checksum(&payload)?,
-            released::FRAME_HEAD_WITHOUT_CHECKSUM => &payload,
             other => {
                 return Err(SnapshotError::Damaged(format!(
                     "its first frame has kind {other}, and is no head"
@@ -223,19 +221,6 @@ mod tests {
         let (mut frames, head) = FrameReader::new(bytes)?;
         assert!(matches!(frames.next(), Ok(Frame::End)), "a head and no rows");
         Ok(head)
-    }
-
-    #[test]
-    fn old_file_whose_head_has_no_checksum_can_be_read() {
-        let mut bytes = Vec::new();
-        let mut older = FrameWriter { out: &mut bytes, hasher: Context::new(&SHA256), rows: 0, bytes: 0 };
-        older.write(MAGIC).unwrap();
-        older
-            .frame(released::FRAME_HEAD_WITHOUT_CHECKSUM, &codec::encode(Kind::SnapshotHead, &head()))
-            .unwrap();
-        older.end().unwrap();
-
-        assert_eq!(read(&bytes).unwrap().state, head().state);
     }
 
     #[test]

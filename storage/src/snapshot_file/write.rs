@@ -100,9 +100,6 @@ impl Snapshot {
     }
 
     fn write_export(&self, out: &mut dyn Write) -> Result<(), SnapshotError> {
-        if !self.db.compresses() {
-            return self.write_to(out);
-        }
         // The encoder is slow for small writes.
         let mut out = BufWriter::new(GzEncoder::new(out, Compression::fast()));
         self.write_to(&mut out)?;

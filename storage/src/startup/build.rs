@@ -26,7 +26,6 @@ pub(crate) fn build<R: Read>(
     stream: R,
     options: &StoreOptions,
     applied: u64,
-    format: u32,
 ) -> Result<(Db, Loaded), SnapshotError> {
     let (frames, head) = FrameReader::new(stream)?;
     if let (Some(found), Some(expected)) = (head.cluster, options.cluster)
@@ -39,7 +38,7 @@ pub(crate) fn build<R: Read>(
     }
 
     let path = directory.next_database()?;
-    let built = build_in(&path, directory.lock(), frames, &head, options, format);
+    let built = build_in(&path, directory.lock(), frames, &head, options);
     if built.is_err() {
         // If this fails, the next start removes the incomplete database.
         let _ = fs::remove_dir_all(&path);
@@ -58,13 +57,9 @@ fn build_in<R: Read>(
     frames: FrameReader<R>,
     head: &SnapshotHead,
     options: &StoreOptions,
-    format: u32,
 ) -> Result<(Db, Loaded), SnapshotError> {
     let db = Db::open(path, lock)?;
-    if format == identity::DATABASE_FORMAT {
-        db.start_compression();
-    }
-    fill(&db, frames, head, format)?;
+    fill(&db, frames, head)?;
     let loaded = match load(&db, Expect::Store, options.cluster, options.value_cache_bytes) {
         Ok(loaded) => loaded,
         Err(OpenError::Fatal(Fatal::Damaged(text))) => return Err(SnapshotError::Damaged(text)),
@@ -77,12 +72,7 @@ fn build_in<R: Read>(
 
 /// Writes all rows of a snapshot into an empty database and makes them durable. The state comes last, so that an incomplete
 /// database is not taken for a complete one.
-fn fill<R: Read>(
-    db: &Db,
-    mut frames: FrameReader<R>,
-    head: &SnapshotHead,
-    format: u32,
-) -> Result<(), SnapshotError> {
+fn fill<R: Read>(db: &Db, mut frames: FrameReader<R>, head: &SnapshotHead) -> Result<(), SnapshotError> {
     let mut rows = Vec::with_capacity(ROWS_PER_COMMIT);
     while let Frame::Row { tree, key, value } = frames.next()? {
         rows.push(Row { tree, key, value: Some(value) });
@@ -91,7 +81,7 @@ fn fill<R: Read>(
         }
     }
     db.commit(rows)?;
-    let last: Vec<Row> = identity::rows(format, head.cluster).into_iter().chain(head.state.rows()).collect();
+    let last: Vec<Row> = identity::rows(head.cluster).into_iter().chain(head.state.rows()).collect();
     db.commit(last)?;
     Ok(db.sync_state(head.state.applied)?)
 }

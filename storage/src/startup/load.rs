@@ -32,7 +32,6 @@ use crate::{
         verify::{CheckedHistory, CheckedRange, HistoryCheck, Position, RangeCheck},
     },
     options::ClusterId,
-    released,
     startup::ranges::{self, RANGES_MAX, RevisionRange},
 };
 
@@ -74,13 +73,6 @@ pub(crate) fn load(
         None => State::empty(),
     };
     let history = verify_history(db, &state, cache_bytes)?;
-
-    if history.has_deltas {
-        released::upgrade_format(db)?;
-    }
-    if identity::read_format(db)? == Some(identity::DATABASE_FORMAT) {
-        db.start_compression();
-    }
 
     let mut requests = Requests::default();
     db.scan_blobs::<Fatal>(Tree::Sm, REQUESTS_KEY, |blob| Ok(requests.load(blob)?))?;
@@ -165,22 +157,25 @@ fn verify_range(db: &Db, state: &State, range: RevisionRange) -> Result<CheckedR
 
 /// Checks the format and the cluster. Writes them into an empty database, and into one that belongs to no cluster yet.
 fn identify(db: &Db, expect: Expect, expected: Option<ClusterId>) -> Result<Option<ClusterId>, OpenError> {
-    let format = match identity::read_format(db)? {
-        Some(format) if !(released::OLDEST_FORMAT..=identity::DATABASE_FORMAT).contains(&format) => {
-            return Err(OpenError::Format(format));
+    match identity::read_format(db)? {
+        Some(identity::DATABASE_FORMAT) => {}
+        // Mark it before the first write, so that a program that cannot read the new rows refuses the database.
+        Some(1..identity::DATABASE_FORMAT) => {
+            db.commit(vec![identity::format_row(identity::DATABASE_FORMAT)])?;
+            db.sync()?;
         }
-        Some(format) => format,
+        Some(format) => return Err(OpenError::Format(format)),
         None if expect == Expect::Store => return Err(Fatal::Damaged("it is empty".to_owned()).into()),
-        None if is_empty(db)? => identity::DATABASE_FORMAT,
+        None if is_empty(db)? => {}
         None => return Err(Fatal::Damaged("it has rows, but no format".to_owned()).into()),
-    };
+    }
     match (identity::read_cluster(db)?, expected) {
         (Some(found), Some(expected)) if found != expected => {
             Err(OpenError::ForeignCluster { found, expected })
         }
         (Some(found), _) => Ok(Some(found)),
         (None, expected) => {
-            db.commit(identity::rows(format, expected))?;
+            db.commit(identity::rows(expected))?;
             // Sync before CURRENT names the database, or a crash could leave an empty database there.
             db.sync()?;
             Ok(expected)
@@ -219,7 +214,7 @@ mod tests {
     fn filled(folder: &std::path::Path) -> (Db, State) {
         let lock = Arc::new(File::open(folder).unwrap());
         let db = Db::open(&folder.join("sled"), lock).unwrap();
-        db.commit(identity::rows(released::OLDEST_FORMAT, None)).unwrap();
+        db.commit(identity::rows(None)).unwrap();
         let (mut state, mut records) = (State::empty(), BTreeMap::<Key, Counters>::new());
         for number in 2..REVISIONS + 2 {
             let (revision, key) = (Revision(number), Key::from(format!("key-{}", number % 700)));

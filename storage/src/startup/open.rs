@@ -15,7 +15,6 @@ use crate::{
         db::Db,
         directory::{CurrentDatabase, Directory},
         durable_file::sync_files,
-        identity::DATABASE_FORMAT,
     },
     error::{Fatal, OpenError, SnapshotError},
     options::StoreOptions,
@@ -159,7 +158,7 @@ impl Opener<'_> {
     fn build_from(&self, file: &Path) -> Result<(Db, Loaded), SnapshotError> {
         // The damaged database is gone, so no snapshot is too old.
         let applied_index = 0;
-        build(&self.directory, inspect::open(file)?, self.options, applied_index, DATABASE_FORMAT)
+        build(&self.directory, inspect::open(file)?, self.options, applied_index)
     }
 
     fn load_database(&self, path: &Path, expect: Expect) -> Result<(Db, Loaded), OpenError> {

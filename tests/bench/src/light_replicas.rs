@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
 use appliance_consensus::transport::light_replica::LightReplica;
-use appliance_consensus::transport::{Addresses, Options, PROTOCOL_OLDEST, PeerTls, Removed};
+use appliance_consensus::transport::{Addresses, Options, PeerTls, Removed};
 use appliance_tests::api::Api;
 use appliance_tests::h2::Credentials;
 use rustls::ServerConfig;
@@ -117,7 +117,6 @@ impl LightReplicas {
                 advertise: watch::channel(Vec::new()).1,
                 incoming_dir: directory.path().to_owned(),
                 tls: watch::channel(tls).1,
-                oldest_protocol: watch::channel(PROTOCOL_OLDEST).1,
                 socket_priority: 0,
                 replica_keepalive: KEEPALIVE,
                 same_site: watch::channel(Removed::new()).1,

@@ -26,7 +26,7 @@ const MERGED_WITHIN_MS: u64 = 1_000;
 pub(super) struct AppliedChanges {
     /// The id of the cluster that has made the changes.
     pub(super) cluster: String,
-    /// The member that has enforced them, and its name. 0.5.0 does not record these.
+    /// The member that has enforced them, and its name. A stored file can lack them.
     pub(super) member: Option<MemberId>,
     pub(super) node: String,
     /// Changes of policy, which the history keeps until it forgets all earlier ones too.

@@ -48,8 +48,7 @@ enum HoldReason {
 }
 
 impl HoldReason {
-    /// The reason as the text that follows "would open" in the report. Version 0.6.0 knows no other reason for a hold, and prints this text
-    /// after those words for each reason.
+    /// The reason as the text that follows "would open" in the report.
     fn into_opens(self) -> String {
         match self {
             HoldReason::Opens(names) => names,
@@ -96,7 +95,7 @@ impl HistoryGuard {
     ) -> (HistoryGuard, impl Future<Output = ()> + use<>) {
         let recorded = match files.changes() {
             Some(recorded) => recorded,
-            // Releases before 0.5.0 record only a revision, which a join, a restore and a reset delete.
+            // A join, a restore and a reset delete the revision, so with it the store continues what this host has enforced.
             None if files.has_revision() => AppliedChanges::new(member.cluster_id),
             None => AppliedChanges::unknown(OffsetDateTime::now_utc().into()),
         };

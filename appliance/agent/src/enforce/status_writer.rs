@@ -1,20 +1,14 @@
 //! Reports the status of enforcement on this host to the leader, which serves it as a NodeReport.
 //!
 //! The task reports only if the status has changed, and after a short burst at most once a second. If a report fails, the next attempt
-//! sends the status of that time. In a cluster with older members, the report is written to the store, too. The syncer ignores NodeReports,
-//! so such a write cannot cause another one.
+//! sends the status of that time.
 
 use std::time::{Duration, Instant};
 
-use appliance_cluster::records::author;
-use appliance_cluster::records::feature_level::REPLICAS;
-use appliance_cluster::records::record_store::RecordStore;
 use appliance_cluster::status::alarms::Alarms;
 use appliance_cluster::status::node_reports::NodeReports;
-use appliance_registry::error::ApiError;
 use appliance_registry::registry::Registry;
-use appliance_registry::write::Write;
-use appliance_resources::{LostRules, Message, NodeReport, NodeReportStatus, ObjectMeta, Status};
+use appliance_resources::{LostRules, Message, NodeReportStatus};
 use tokio::sync::watch;
 
 use crate::enforce::translator::Refusals;
@@ -30,14 +24,8 @@ const BURST: u32 = 20;
 /// The shortest time between two reports.
 const GAP: Duration = Duration::from_millis(20);
 
-/// How often a state that depends on the network of the host is calculated again.
-const NETWORK_INTERVAL: Duration = Duration::from_secs(5);
-
 /// Refused objects in a report. Further ones are only counted, because the size of a record is limited.
 const REFUSALS_MAX: usize = 256;
-
-/// The reason that is stored with each revision.
-const REASON: &str = "enforcement status";
 
 /// Reports the status of one node.
 pub(crate) struct StatusWriter {
@@ -62,7 +50,6 @@ impl StatusWriter {
             let status = status(&self.report.borrow_and_update(), &self.refusals.borrow_and_update());
             let host = LocalHost { name: &self.node_name, report: &status, reader: self.registry.reader() };
             let host_state = Some(host.reported_state(&self.drop_problems));
-            let depends_on_network = host.older_endpoint().is_some();
             let alarm_parts = self.alarms.messages();
             let status = NodeReportStatus {
                 alarms: alarm_parts.iter().map(Message::to_string).collect(),
@@ -76,7 +63,7 @@ impl StatusWriter {
             let mut pause = GAP;
             if written.as_ref() != Some(&status) {
                 pause = pace.pause_after_report(Instant::now());
-                match self.write(&status).await {
+                match self.reports.set_own(&status) {
                     Ok(()) => written = Some(status),
                     Err(error) => {
                         tracing::debug!("cannot report the status, will try again: {error}");
@@ -93,41 +80,9 @@ impl StatusWriter {
                     Ok(()) = self.lost_rules.changed() => {}
                     Ok(()) = self.drop_problems.changed() => {}
                     _ = alarms.changed() => {}
-                    () = tokio::time::sleep(NETWORK_INTERVAL), if depends_on_network => {}
                 }
             }
         }
-    }
-
-    /// Sends the status to the leader. Below the feature level `REPLICAS`, older members expect it in the store, so it is written there
-    /// too.
-    async fn write(&self, status: &NodeReportStatus) -> Result<(), ApiError> {
-        self.reports.set_own(status).map_err(Status::internal)?;
-
-        let records = RecordStore::new(self.registry.raft().clone(), self.registry.reader().clone());
-        if !records.has_level(REPLICAS)? {
-            // A node that has just joined does not know the level yet.
-            records.catch_up().await?;
-        }
-        if records.has_level(REPLICAS)? {
-            return Ok(());
-        }
-
-        // If the stored report is the same, for example after a restart, the registry writes nothing.
-        let report = NodeReport {
-            metadata: ObjectMeta::named(&self.node_name),
-            status: NodeReportStatus {
-                alarms: Vec::new(),
-                alarm_parts: Vec::new(),
-                contested_members: Vec::new(),
-                host_state: None,
-                ..status.clone()
-            },
-        };
-        Write::by_node(&self.registry, author::node(&self.node_name, REASON))
-            .put(report.into())
-            .await
-            .map(drop)
     }
 }
 

@@ -9,7 +9,6 @@ pub mod hardware;
 pub mod layout;
 pub mod left_open;
 pub mod node_identity;
-mod released;
 pub mod taken_ports;
 
 use std::fs::{self, File, OpenOptions, TryLockError};

@@ -8,18 +8,18 @@ use std::path::{Path, PathBuf};
 
 use appliance_storage::ClusterId;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 use sha2::{Digest, Sha256};
 
 use crate::access::token::hex;
 use crate::data_dir::files::{self, FileError, cannot};
-use crate::data_dir::{layout, released};
+use crate::data_dir::layout;
 use crate::records::MemberId;
 
 /// The file format that this version writes.
 const FORMAT: u64 = 2;
 
-/// The field with the checksum of all other fields. Older versions did not write it.
+/// The field with the checksum of all other fields.
 const CHECKSUM: &str = "sum";
 
 /// A cluster id is a UUID without dashes.
@@ -162,7 +162,7 @@ pub fn load(data_dir: &Path) -> Result<Option<NodeIdentity>, IdentityError> {
     let Some(mut fields) = fields else { return Ok(None) };
     // The format comes first, because a newer format may have fields that this version does not know.
     if let Some(found) = fields["format"].as_u64()
-        && ![released::FORMAT_1, FORMAT].contains(&found)
+        && found != FORMAT
     {
         return Err(IdentityError::Format { path, found });
     }
@@ -174,18 +174,12 @@ pub fn load(data_dir: &Path) -> Result<Option<NodeIdentity>, IdentityError> {
 /// Verifies and removes the checksum.
 fn verify_checksum(fields: &mut Value) -> Result<(), String> {
     match fields.as_object_mut().and_then(|fields| fields.remove(CHECKSUM)) {
-        Some(expected) if expected != checksum(fields) => Err("the checksum does not match".to_owned()),
-        _ => Ok(()),
+        Some(expected) if expected == checksum(fields) => Ok(()),
+        _ => Err("the checksum does not match".to_owned()),
     }
 }
 
-fn parse(mut fields: Value) -> Result<NodeIdentity, String> {
-    if fields["format"] == released::FORMAT_1
-        && let Some(fields) = fields.as_object_mut()
-    {
-        released::convert_member_id(fields);
-        fields.insert("format".to_owned(), json!(FORMAT));
-    }
+fn parse(fields: Value) -> Result<NodeIdentity, String> {
     let identity: NodeIdentity = serde_json::from_value(fields).map_err(|error| error.to_string())?;
     if identity.member_id == MemberId(0) {
         return Err("the member id is zero".to_owned());
@@ -271,14 +265,6 @@ mod tests {
             error.contains("the checksum does not match") && error.contains("restore the file"),
             "{error}"
         );
-    }
-
-    #[test]
-    fn file_without_a_checksum_is_accepted() {
-        let directory = tempfile::tempdir().expect("tempdir");
-        let text = serde_json::to_vec_pretty(&founder()).expect("JSON");
-        std::fs::write(directory.path().join(layout::IDENTITY), text).expect("write");
-        assert_eq!(load(directory.path()).expect("reads"), Some(founder()));
     }
 
     #[test]

@@ -229,6 +229,7 @@ impl<P: Protector> JoinService<P> {
             return Err(JoinRefusal::OtherCluster { cluster });
         }
         let level = feature_level::of_cluster(records.reader()).map_err(RecordStoreError::from)?;
+        let level = level.max(feature_level::FLOOR);
         if request.feature_level < level {
             let (theirs, version) = (request.feature_level, request.version.clone());
             return Err(JoinRefusal::Outdated { version, theirs, level });
@@ -245,18 +246,16 @@ impl<P: Protector> JoinService<P> {
             member.id != request.member && member.peer.iter().any(|address| request.peer.contains(address))
         };
 
-        // A cluster with older members has no replicas, so there every node counts as reachable.
-        let is_reachable = level < feature_level::REPLICAS
-            || (request.replaces.is_none()
-                && !is_restricted
-                && !applicant.is_ephemeral()
-                && (has_place_in_group || records.members_local()?.iter().any(has_address))
-                && reachability::check(&request.peer, request.member, self.port_to_check(request)?).await);
+        let is_reachable = request.replaces.is_none()
+            && !is_restricted
+            && !applicant.is_ephemeral()
+            && (has_place_in_group || records.members_local()?.iter().any(has_address))
+            && reachability::check(&request.peer, request.member, self.port_to_check()?).await;
 
         // Write the record and change the Raft group, one join at a time.
         let attempt = JoinAttempt::new(applicant, is_reachable);
         let writing = self.writing.lock().await;
-        let may_enter = may_enter_raft(&records.raft().status(), attempt, level);
+        let may_enter = may_enter_raft(&records.raft().status(), attempt);
         if let Some(old) = held_by_copy {
             copies::remove_from_raft(&self.cluster, old).await?;
         }
@@ -295,11 +294,8 @@ impl<P: Protector> JoinService<P> {
         })
     }
 
-    /// The peer port of this member, if the node can check that it reaches it.
-    fn port_to_check(&self, request: &JoinRequest) -> Result<Option<u16>, JoinRefusal> {
-        if request.feature_level < feature_level::ENTRIES {
-            return Ok(None);
-        }
+    /// The peer port of this member, so that the node can check that it reaches it.
+    fn port_to_check(&self) -> Result<Option<u16>, JoinRefusal> {
         Ok(self.cluster.own_record()?.and_then(|own| records::port_of(own.peer.first()?)))
     }
 
@@ -338,12 +334,10 @@ impl<P: Protector> JoinService<P> {
             let lifetime = if enters_raft { NODE_LIFETIME } else { REPLICA_LIFETIME };
             let issued = issuer.issue_node(requests, &subject, lifetime, now).await?;
 
-            // Older versions send the seal key without a record of that.
-            let keyless = !enters_raft && records.has_level(feature_level::RESTRICTIONS)?;
             let candidate = MemberRecord {
                 restricted,
                 always_restricted: restricted,
-                keyless,
+                keyless: !enters_raft,
                 ..candidate(request, &issued.read, now)
             };
             if restricted {
@@ -389,7 +383,7 @@ fn candidate(request: &JoinRequest, certificate: &Certificate, now: OffsetDateTi
         api: request.api.clone(),
         key: certificate.key_hash.clone(),
         version: request.version.clone(),
-        protocol: if request.feature_level > 0 { records::PROTOCOL_WITH_LEVELS } else { request.protocol },
+        protocol: appliance_consensus::transport::PROTOCOL,
         feature_level: request.feature_level,
         certificate_expires: Some(records::whole_seconds(certificate.not_after)),
         replica_only: request.replica_only,
@@ -399,7 +393,7 @@ fn candidate(request: &JoinRequest, certificate: &Certificate, now: OffsetDateTi
 
 /// Whether the node belongs to the Raft group after this request, unless it is restricted. Once the group is full, all further nodes are
 /// replicas. If joins at several members add too many, the leader removes them from the group again.
-fn may_enter_raft(status: &Status, attempt: JoinAttempt<'_>, level: u32) -> bool {
+fn may_enter_raft(status: &Status, attempt: JoinAttempt<'_>) -> bool {
     let JoinAttempt { request, is_reachable, .. } = attempt;
     let is_in_group = |member: MemberId| status.is_in_group(member.0);
     if is_in_group(request.member) {
@@ -409,10 +403,9 @@ fn may_enter_raft(status: &Status, attempt: JoinAttempt<'_>, level: u32) -> bool
         return false;
     }
 
-    let lacks_replicas = level < feature_level::REPLICAS;
     let takes_free_place = is_reachable && status.group().count() < GROUP_SIZE;
     let takes_old_place = request.replaces.is_some_and(is_in_group);
-    lacks_replicas || (!request.replica_only && (takes_free_place || takes_old_place))
+    !request.replica_only && (takes_free_place || takes_old_place)
 }
 
 /// Adds the member to Raft, unless it was removed after its record was written. If it is removed between the check

@@ -13,7 +13,7 @@ use appliance_storage::Author;
 use crate::members::cluster_handle::ClusterHandle;
 use crate::members::member_list::MemberList;
 use crate::members::membership::{self, MemberRef};
-use crate::members::{raise_feature_level, released};
+use crate::members::raise_feature_level;
 use crate::records::record_store::RecordStoreError;
 use crate::records::{self, MemberId, MemberRecord, TokenRecord, author, proposal, retired_tokens};
 
@@ -55,9 +55,6 @@ impl LeaderTask for Cleanup<'_> {
         }
         if let Err(error) = finish_removals(self.cluster, &mut self.members, waiting).await {
             tracing::debug!("cannot look for interrupted removals: {error}");
-        }
-        if let Err(error) = released::delete_stored_reports(self.cluster).await {
-            tracing::debug!("cannot delete the reports of older versions: {error}");
         }
         if let Err(error) = retire_expired_tokens(self.cluster).await {
             tracing::debug!("cannot retire expired tokens: {error}");

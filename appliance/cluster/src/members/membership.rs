@@ -13,7 +13,6 @@ use appliance_storage::{Author, Compare, Key, Op};
 use time::OffsetDateTime;
 
 use crate::members::cluster_handle::ClusterHandle;
-use crate::records::feature_level::{self, REPLICAS};
 use crate::records::record_store::{self, RecordStoreError, TxnResult, Versioned};
 use crate::records::{self, MemberId, MemberRecord, RemovedRecord, proposal, reported_addresses};
 use crate::retry::Retry;
@@ -182,10 +181,6 @@ pub async fn demote_to_replica(
     author: &Author,
     id: MemberId,
 ) -> Result<(), MembershipError> {
-    if feature_level::of_cluster(cluster.records.reader()).map_err(RecordStoreError::from)? < REPLICAS {
-        let reason = "some members have an older version, which does not support replicas".to_owned();
-        return Err(ChangeError::Refused { reason }.into());
-    }
     if cluster.records.raft().status().is_in_group(id.0) {
         demote(cluster, author, id).await?;
     } else {

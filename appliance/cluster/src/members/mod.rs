@@ -12,7 +12,6 @@ pub mod member_list;
 pub mod membership;
 pub(crate) mod raft_group;
 pub mod raise_feature_level;
-mod released;
 pub mod restriction;
 pub mod rotation;
 pub mod silence_clock;

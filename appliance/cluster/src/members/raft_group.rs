@@ -16,7 +16,6 @@ use futures_util::{StreamExt, stream};
 
 use crate::members::cluster_handle::ClusterHandle;
 use crate::members::member_list::MemberList;
-use crate::records::feature_level::{self, REPLICAS};
 use crate::records::record_store::RecordStoreError;
 use crate::records::{MemberId, MemberRecord, proposal};
 
@@ -104,9 +103,6 @@ async fn run_once(
     findings: &mut Findings,
     handed_over: &mut Option<Instant>,
 ) -> Result<(), RecordStoreError> {
-    if feature_level::of_cluster(cluster.records.reader())? < REPLICAS {
-        return Ok(());
-    }
     let (status, records) = (cluster.records.raft().status(), findings.members.read(&cluster.records)?);
     let connections = cluster.transport.connections();
     let lost_after = cluster.replace_after.map(|after| after.as_nanos() / cluster.tick.as_nanos().max(1));

@@ -2,13 +2,12 @@
 //!
 //! The leader raises it as soon as all members support a higher one. An operator can raise it without the members that are unreachable.
 
-use appliance_resources::Message;
 use appliance_storage::{Author, Compare, Key, Revision};
 
 use crate::members::cluster_handle::ClusterHandle;
-use crate::records::feature_level::{LARGE_VALUES, LevelRecord, level_of, supported, why_below};
+use crate::records::feature_level::{LevelRecord, level_of, supported};
 use crate::records::record_store::{self, RecordStoreError, TxnResult};
-use crate::records::{FEATURE_LEVEL, HISTORY_LIMITED, MEMBERS, MemberId, Other, author};
+use crate::records::{FEATURE_LEVEL, MEMBERS, MemberId, Other, author};
 
 /// How often one call tries to raise the level. In a new cluster, the first attempt can collide with the write of the member's own record,
 /// and the first client must not wait for the next call.
@@ -32,19 +31,6 @@ pub async fn follow_members(cluster: &ClusterHandle) -> Result<(), RecordStoreEr
         }
     }
     Ok(())
-}
-
-/// Why the cluster cannot use a feature yet. This first tries to raise the level, because a new cluster may not have done that so far.
-pub async fn why_missing(
-    cluster: &ClusterHandle,
-    level: u32,
-    feature: &str,
-) -> Result<Option<Message>, RecordStoreError> {
-    if !cluster.records.has_level(level)? {
-        cluster.records.catch_up().await?;
-        follow_members(cluster).await?;
-    }
-    Ok(why_below(cluster.records.reader(), level, feature)?)
 }
 
 /// The result of an operator's request to raise the level.
@@ -104,7 +90,7 @@ impl Members {
             .map(|record| MemberLevel {
                 id: record.id,
                 name: record.name.clone(),
-                level: record.supported_level(),
+                level: record.feature_level,
             })
             .collect();
         for id in cluster.records.raft().status().group().map(MemberId) {
@@ -147,12 +133,8 @@ impl Members {
         level: u32,
     ) -> Result<bool, RecordStoreError> {
         let put = record_store::put(Key::from(FEATURE_LEVEL), &LevelRecord { level, other: Other::new() })?;
-        let mut puts = vec![put];
-        if self.level < LARGE_VALUES && level >= LARGE_VALUES {
-            puts.push(record_store::put(Key::from(HISTORY_LIMITED), &true)?);
-        }
         let action = format!("raised the feature level to {level}");
-        let result = cluster.records.audited(&author, &action, self.unchanged.into(), puts).await?;
+        let result = cluster.records.audited(&author, &action, self.unchanged.into(), vec![put]).await?;
         Ok(result != TxnResult::Conflict)
     }
 }

@@ -5,13 +5,10 @@
 //! certificates that fit it.
 
 use appliance_consensus::ChangeError;
-use appliance_resources::Message;
 use appliance_storage::Author;
 
 use crate::members::cluster_handle::ClusterHandle;
 use crate::members::membership::{self, MemberRef, MembershipError};
-use crate::members::raise_feature_level::why_missing;
-use crate::records::feature_level::RESTRICTIONS;
 use crate::records::{self, MemberRecord};
 
 /// Finds a member, or a host that has not returned after a recovery.
@@ -26,7 +23,6 @@ pub async fn find(cluster: &ClusterHandle, text: &str) -> Result<MemberRef, Memb
 
 /// Checks whether a member can be restricted, and returns its record.
 pub async fn check(cluster: &ClusterHandle, member: &MemberRef) -> Result<MemberRecord, MembershipError> {
-    require_level(cluster, "a restricted host").await?;
     if member.id == cluster.member {
         return Err(refused("a host cannot restrict itself; run the command on another member"));
     }
@@ -73,7 +69,6 @@ pub async fn revoke_kubeconfig(
     author: &Author,
     member: &MemberRef,
 ) -> Result<(), MembershipError> {
-    require_level(cluster, "the revocation of a certificate").await?;
     let action = format!("revoked the admin.kubeconfig of {member}");
     edit(cluster, author, member, &action, |record| record.admin_generation += 1).await
 }
@@ -92,12 +87,6 @@ async fn edit(
         }
     }
     Err(MembershipError::Unknown(member.id.to_string()))
-}
-
-async fn require_level(cluster: &ClusterHandle, feature: &str) -> Result<(), MembershipError> {
-    let Some(reason) = why_missing(cluster, RESTRICTIONS, feature).await? else { return Ok(()) };
-
-    Err(MembershipError::Refused(Message::from("nothing was changed: ").then(reason)))
 }
 
 pub(super) fn refused(reason: impl Into<String>) -> MembershipError {

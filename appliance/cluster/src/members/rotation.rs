@@ -10,7 +10,6 @@ use crate::pki::ca_record::{CaError, key_of};
 use crate::pki::ca_rotation::{self, RotationError};
 use crate::pki::certificate::Certificate;
 use crate::pki::seal::SealKey;
-use crate::records::feature_level::RESTRICTIONS;
 use crate::records::record_store::{RecordStore, RecordStoreError};
 use crate::records::{self, CaPhase, CaRecord, CredentialRecord, MemberRecord, TokenRecord, retired_tokens};
 
@@ -23,8 +22,7 @@ pub fn begin(
 ) -> Result<CaRecord, RotationError> {
     let begins = record.phase == CaPhase::Stable && record.previous.is_empty();
 
-    // Older versions have only one seal key and never ask for another, so with such members the next CA keeps the current key.
-    let seal = match begins && cluster.records.has_level(RESTRICTIONS).unwrap_or_default() {
+    let seal = match begins {
         true => {
             let new = SealKey::generate().map_err(CaError::from)?;
             cluster.keyring.add_seal(&new).map_err(|error| RotationError::Seal(error.to_string()))?

@@ -27,8 +27,7 @@ pub struct Entry {
     /// `host:port`.
     address: String,
     proxy: Option<Proxy>,
-    /// The DNS name in the address, which is sent in the TLS handshake. Without it, the handshake has the name that all members share, as
-    /// older versions send it.
+    /// The DNS name in the address, which is sent in the TLS handshake. Without it, the handshake has the name that all members share.
     #[serde(default, rename = "serverName", skip_serializing_if = "Option::is_none")]
     server_name: Option<String>,
 }
@@ -56,8 +55,7 @@ impl Entry {
         Entry { address: target.to_string(), proxy, server_name }
     }
 
-    /// Returns this entry, or the same one without its server name if the connection works only that way. A load balancer that was set up
-    /// for older versions knows only the name that all members share.
+    /// Returns this entry, or the same one without its server name if the connection works only that way. A load balancer may know only the name that all members share.
     pub(crate) async fn with_working_name(&self, tls: &Arc<ClientConfig>) -> Entry {
         let plain = Entry { server_name: None, ..self.clone() };
         let connect = async |entry: &Entry| {
@@ -82,8 +80,7 @@ impl Entry {
         self.proxy()?.refusal(&self.address)
     }
 
-    /// Reads the entry. `None` for the founder of a cluster. A host that has joined with an older version has no file, and gets the address
-    /// in its identity.
+    /// Reads the entry. `None` for the founder of a cluster. Without a readable file, the host gets the address in its identity.
     pub fn load(data_dir: &Path, identity: &NodeIdentity) -> Option<Entry> {
         match files::read_json(&path(data_dir)) {
             Ok(Some(entry)) => return Some(entry),

@@ -20,7 +20,7 @@ use crate::peers::own_addresses::OwnAddresses;
 pub(crate) use crate::peers::peer_records::Peers;
 use crate::peers::peer_records::{PeerRecords, concerns_peers};
 use crate::peers::peers_file::{self, MemberAddresses};
-use crate::records::{self, MemberId, MemberRecord, feature_level};
+use crate::records::{self, MemberId, MemberRecord};
 use crate::tasks::Tasks;
 
 /// How often the files with the DNS servers of this host are read.
@@ -88,8 +88,6 @@ pub struct PublishedPeers {
     pub(crate) awaits_members: watch::Sender<bool>,
     /// The connections between members, which no policy may block.
     pub always_open: watch::Sender<AlwaysOpen>,
-    /// The oldest protocol that the transport accepts.
-    pub(crate) oldest_protocol: watch::Sender<u32>,
 }
 
 /// What a task publishes about the records.
@@ -159,7 +157,6 @@ impl Publisher {
         let same_site = peers.trusted().filter(is_near).map(|peer| peer.id.0).collect();
         send_if_changed(&published.same_site, same_site);
 
-        send_if_changed(&published.oldest_protocol, feature_level::oldest_protocol(peers.feature_level));
         send_if_changed(&published.removed, peers.removed.iter().map(|id| id.0).collect());
         send_if_changed(&published.restricted, peers.restricted.iter().map(|id| id.0).collect());
         send_if_changed(&published.peers, peers);

@@ -123,7 +123,7 @@ impl Member {
         let member = records::decode::<MemberRecord>(&record.value);
         let member = member.inspect_err(|error| tracing::warn!("the record {} {error}", record.key)).ok()?;
         let addresses = MemberAddresses::from(&member);
-        let level = member.supported_level();
+        let level = member.feature_level;
         let MemberRecord { demoted, restricted, seen, .. } = member;
         Some(Member { record: record.clone(), addresses, demoted, restricted, seen, level })
     }

@@ -7,7 +7,6 @@
 //! | `api.crt` | during a rotation: the certificate for clients, with the same private key |
 //! | `admin.crt`, `admin.key` | the administrator's certificate and private key, as in `admin.kubeconfig`; not on a restricted host |
 //! | `seal.key` | decrypts the private key of the CA in the store, one line for each CA; only on the members of the Raft group |
-//! | `ca.key`, `server.*` | written by older versions; read once, then removed |
 //!
 //! After a crash, a certificate may not belong to its private key. [`crate::pki::renewal`] then replaces the
 //! certificate.

@@ -10,7 +10,7 @@
 //!
 //! After a crash before step 3, the next start creates another CA, because no client has seen the first one. After a
 //! later crash, the next start finds the CA in the store. In a formed cluster a missing CA means lost data, so the
-//! node creates no second CA. The CA of an older version, which is in files, is written to the store in the same way.
+//! node creates no second CA.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -30,9 +30,9 @@ use crate::pki::authority::{Authority, IssueError};
 use crate::pki::ca_record::{self, Authorities, CaError};
 use crate::pki::key_files::{KeyFiles, KeyFilesError};
 use crate::pki::node_keys::{NodeKeys, NodeSubject, Rights};
+use crate::pki::renewal;
 use crate::pki::seal::{SealError, SealKey};
 use crate::pki::tls::{self, TlsError};
-use crate::pki::{released, renewal};
 use crate::records::record_store::{self, RecordStore, RecordStoreError, TxnResult, Versioned};
 use crate::records::{self, CaRecord};
 use crate::retry::Retry;
@@ -52,11 +52,6 @@ pub enum KeyringError {
         tls::NEW_CERTIFICATE
     )]
     Lost { directory: PathBuf },
-    #[error(
-        "the CA in {path} cannot be used: {reason}. Clients trust this CA, so the node does not replace it: \
-         restore the file from a backup"
-    )]
-    OldAuthority { path: PathBuf, reason: String },
     #[error("cannot create the seal key: {0}")]
     Seal(#[from] SealError),
     #[error(transparent)]
@@ -121,9 +116,8 @@ impl Keyring {
         let old = files.load()?;
         subject.rights = rights.or(old.as_ref().map(NodeKeys::rights)).unwrap_or_default();
 
-        let old_authority = if record.is_none() { load_old_authority(&files)? } else { None };
         // The cluster has a CA in its store, even if this node has not received it yet.
-        let has_stored_authority = (formed || joined) && old_authority.is_none();
+        let has_stored_authority = formed || joined;
         let seal = match files.seal()? {
             // Nothing is encrypted with it yet.
             None if !has_stored_authority => {
@@ -152,7 +146,7 @@ impl Keyring {
             None if has_stored_authority => (old.ok_or_else(lost)?, None),
             // A new cluster. Its store may come from a snapshot, with a CA that this node cannot decrypt.
             Some(Err(_)) | None => {
-                let authority = old_authority.map_or_else(|| Authority::create(cluster_id, 1, now), Ok)?;
+                let authority = Authority::create(cluster_id, 1, now)?;
                 create(old, authority, &subject, now)?
             }
         };
@@ -171,9 +165,6 @@ impl Keyring {
 
         if !keyring.has_new_authority() {
             keyring.save()?;
-            if let Some(record) = record {
-                released::remove_authority(&keyring.files, &record.value)?;
-            }
         }
         Ok(keyring)
     }
@@ -314,8 +305,7 @@ impl Keyring {
     fn adopt(&self, record: &Versioned<CaRecord>) -> Result<(), KeyringError> {
         *self.new_authority.lock().unwrap_or_else(PoisonError::into_inner) = None;
         self.renew(record, OffsetDateTime::now_utc())?;
-        self.save()?;
-        Ok(released::remove_authority(&self.files, &record.value)?)
+        self.save()
     }
 
     /// Renews the keys if the record or the time requires it: first on disk, then for new connections. Blocks on the
@@ -371,12 +361,6 @@ impl Keyring {
         }
         Ok(files::write(&self.kubeconfig, text.as_bytes())?)
     }
-}
-
-/// The CA that an older release has left in files, if there is one.
-fn load_old_authority(files: &KeyFiles) -> Result<Option<Authority>, KeyringError> {
-    let authority = released::read_authority(files)?.map(Authority::from_pem).transpose();
-    authority.map_err(|reason| KeyringError::OldAuthority { path: files.path("ca.crt"), reason })
 }
 
 fn authorities(record: &CaRecord, seal: Option<&SealKey>) -> Result<Authorities, CaError> {

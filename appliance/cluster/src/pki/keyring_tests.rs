@@ -7,12 +7,11 @@ use std::path::Path;
 use appliance_consensus::{Origin, Raft};
 use appliance_storage::{Store, StoreOptions};
 use tempfile::TempDir;
-use time::{Duration, OffsetDateTime};
+use time::OffsetDateTime;
 
-use crate::pki::authority::{Authority, IssueError, Pem};
+use crate::pki::authority::IssueError;
 use crate::pki::ca_record::Authorities;
 use crate::pki::ca_rotation;
-use crate::pki::certificate::Certificate;
 use crate::pki::keyring::{Keyring, KeyringError, KeyringOptions};
 use crate::pki::node_keys::NodeSubject;
 use crate::records::record_store::{self, RecordStore, Versioned};
@@ -231,70 +230,6 @@ async fn member_without_its_certificate_and_authority_creates_no_new_authority()
     let error = start_without_authority(directory.path(), true).err().expect("refused").to_string();
     assert!(error.contains("member replace"), "{error}");
     assert_eq!(names(directory.path()), ["seal.key"]);
-}
-
-/// Writes the key files of an older version, with the unencrypted private key of the CA.
-fn old_directory(directory: &Path) -> Pem {
-    let authority =
-        Authority::create("c0ffee", 1, OffsetDateTime::now_utc() - Duration::days(30)).expect("created");
-    let pki = directory.join("pki");
-    fs::create_dir(&pki).expect("made");
-    for (name, text) in [
-        ("ca.crt", authority.pem().certificate.as_str()),
-        ("ca.key", authority.pem().key.as_str()),
-        ("server.crt", "old"),
-        ("server.key", "old"),
-    ] {
-        fs::write(pki.join(name), text).expect("written");
-    }
-    authority.pem().clone()
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn unencrypted_private_key_is_moved_to_the_store() {
-    let directory = temporary();
-    let old = old_directory(directory.path());
-    let pin = Certificate::from_pem(&old.certificate).expect("read").key_hash;
-    // A crash before the authority is stored: the file must stay.
-    let node = start_without_authority(directory.path(), true).expect("starts");
-    assert!(names(directory.path()).contains(&"ca.key".to_owned()));
-    node.stop().await;
-
-    let node = start(directory.path(), true).await.expect("starts");
-    assert_eq!(node.certificates().0, pin, "the same authority");
-    assert_eq!(node.record().value.current.certificate, old.certificate);
-    assert!(
-        !String::from_utf8_lossy(&serde_json::to_vec(&node.record().value).expect("JSON"))
-            .contains("PRIVATE")
-    );
-    let expected = ["admin.crt", "admin.key", "ca.crt", "node.crt", "node.key", "seal.key"];
-    assert_eq!(names(directory.path()), expected);
-    node.stop().await;
-
-    // A crash after the authority was stored and before the file was removed.
-    fs::write(directory.path().join("pki/ca.key"), &old.key).expect("written");
-    let again = start(directory.path(), true).await.expect("starts");
-    assert_eq!(names(directory.path()), expected);
-    again.stop().await;
-
-    // The key of another authority is neither used nor removed.
-    let other = Authority::create("beef", 1, OffsetDateTime::now_utc()).expect("created");
-    fs::write(directory.path().join("pki/ca.key"), &other.pem().key).expect("written");
-    let again = start(directory.path(), true).await.expect("starts");
-    assert_eq!(again.certificates().0, pin);
-    assert!(names(directory.path()).contains(&"ca.key".to_owned()));
-    again.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn damaged_authority_of_an_older_version_prevents_the_start() {
-    let directory = temporary();
-    old_directory(directory.path());
-    let key = directory.path().join("pki/ca.key");
-    fs::write(&key, "garbage").expect("write");
-    let error = start_without_authority(directory.path(), true).err().expect("refused").to_string();
-    assert!(error.contains("invalid private key"), "{error}");
-    assert_eq!(fs::read_to_string(&key).expect("read"), "garbage");
 }
 
 #[tokio::test(flavor = "multi_thread")]

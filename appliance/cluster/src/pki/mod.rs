@@ -17,7 +17,6 @@ pub mod keyring;
 mod keyring_tests;
 pub mod member_verifier;
 pub mod node_keys;
-mod released;
 pub(crate) mod renewal;
 pub(crate) mod seal;
 pub mod tls;

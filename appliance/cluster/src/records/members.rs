@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 
 use super::member_id::MemberId;
-use super::{Other, PROTOCOL_WITH_LEVELS, whole_seconds};
+use super::{Other, whole_seconds};
 
 /// A member. The member itself keeps a part of the record up to date: see [`MemberRecord::with_report`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -104,12 +104,6 @@ pub struct MemberRecord {
 }
 
 impl MemberRecord {
-    /// The feature level that the member supports. A member that went back to a version without levels keeps the field of the
-    /// newer version, but writes its own protocol.
-    pub(crate) fn supported_level(&self) -> u32 {
-        if self.protocol < PROTOCOL_WITH_LEVELS { 0 } else { self.feature_level }
-    }
-
     /// Whether the leader may add the member to the Raft group by itself.
     pub(crate) fn may_vote(&self) -> bool {
         !self.demoted && !self.stays_replica() && !self.leaving && self.ephemeral_seconds.is_none()

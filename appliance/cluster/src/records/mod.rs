@@ -97,7 +97,7 @@ pub const ARCHIVE: &str = "/appliance/v1/archive/";
 /// The parts of writes that are too large for one command, by upload id and number. They are not JSON.
 pub const UPLOADS: &str = "/appliance/v1/uploads/";
 
-/// Created by the upgrade that gave the history a limit in bytes. Older revisions do not count for the default limit.
+/// The migration creates this record. Older revisions do not count for the default limit of the history.
 pub const HISTORY_LIMITED: &str = "/appliance/v1/history-limited";
 
 /// After a recovery or a restore: up to which revision this cluster has the data of an earlier one, by that cluster's id; see [`origins`].
@@ -108,21 +108,6 @@ pub const FEATURE_LEVEL: &str = "/appliance/v1/feature-level";
 
 /// The version of join requests. A node with another version cannot join.
 pub const JOIN_PROTOCOL: u32 = 1;
-
-/// The first version of the protocol between members that has feature levels.
-pub(crate) const PROTOCOL_WITH_LEVELS: u32 = 2;
-
-/// The first protocol version that has replicas and the reports of nodes.
-pub(crate) const PROTOCOL_WITH_REPLICAS: u32 = 3;
-
-/// The first protocol version whose members can apply a [`Write`](appliance_storage::Command::Write).
-pub(crate) const PROTOCOL_WITH_LARGE_VALUES: u32 = 4;
-
-/// The first protocol version whose members limit the writes of a restricted host. Older members accept all of them.
-pub(crate) const PROTOCOL_WITH_RESTRICTIONS: u32 = 5;
-
-/// The first protocol version whose members can decode an [`Activate`](appliance_storage::Command::Activate).
-pub(crate) const PROTOCOL_WITH_UPLOADS: u32 = 6;
 
 /// The fields of a record that this version does not know. They are written back unchanged.
 pub type Other = BTreeMap<String, serde_json::Value>;

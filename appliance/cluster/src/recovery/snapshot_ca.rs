@@ -32,11 +32,10 @@ pub(crate) enum SnapshotCa {
 }
 
 impl SnapshotCa {
-    /// Decides about the CA in `record`, from the keys in the data directory. `record` is `None` in a snapshot of an old version, which had
-    /// the CA in files.
+    /// Decides about the CA in `record`, from the keys in the data directory.
     ///
     /// This host must be able to decrypt the private key. For a backup, it must also still trust every CA in the record. The seal key does
-    /// not show this, because older versions kept it in a rotation. Without `pki/ca.crt`, only the private key is checked.
+    /// not show this, because a rotation can have kept it. Without `pki/ca.crt`, only the private key is checked.
     pub(crate) fn examine(data_dir: &Path, record: Option<&CaRecord>, is_backup: bool) -> SnapshotCa {
         let text = |name| files::read_text(&data_dir.join(name)).ok().flatten();
         let trusted = fingerprints(&split_bundle(&text(TRUSTED).unwrap_or_default()));
@@ -49,13 +48,9 @@ impl SnapshotCa {
             return if was_rotated { SnapshotCa::RotatedOut } else { SnapshotCa::OtherCluster };
         }
 
-        let has_key = match record {
-            Some(record) => {
-                let seal = text(SEAL_KEY).and_then(|text| SealKey::from_base64(&text).ok());
-                seal.is_some_and(|seal| Authorities::unseal(record, &seal).is_ok())
-            }
-            None => data_dir.join("pki/ca.key").is_file() && data_dir.join(TRUSTED).is_file(),
-        };
+        let seal = text(SEAL_KEY).and_then(|text| SealKey::from_base64(&text).ok());
+        let has_key =
+            record.zip(seal).is_some_and(|(record, seal)| Authorities::unseal(record, &seal).is_ok());
         if has_key { SnapshotCa::Kept } else { SnapshotCa::KeyMissing }
     }
 

@@ -221,7 +221,6 @@ impl Member {
                     advertise: local.addresses.peer(),
                     incoming_dir: local.data_dir.join(layout::INCOMING),
                     tls: options.keyring.peer_tls(),
-                    oldest_protocol: directory.published.oldest_protocol.subscribe(),
                     socket_priority: NODE_PRIORITY,
                     replica_keepalive: options.replica_keepalive,
                     same_site: directory.published.same_site.subscribe(),

@@ -19,7 +19,6 @@ use tokio::sync::watch;
 use crate::members::cluster_handle::ClusterHandle;
 use crate::members::lost_nodes;
 use crate::peers::peer_directory::{Peers, send_if_changed};
-use crate::records::feature_level::RESTRICTIONS;
 use crate::records::record_store::{self, RecordStoreError, TxnResult, Versioned};
 use crate::records::reported_addresses::{self, AddressRecord};
 use crate::records::{self, MemberId, MemberRecord, author};
@@ -116,7 +115,7 @@ fn misses_member(cluster: &ClusterHandle, peers: &Peers) -> bool {
 /// Writes the source address of each new connection into the record of its member.
 async fn record_sources(cluster: &ClusterHandle, recorded: &mut Recorded) -> Result<(), RecordStoreError> {
     let (store, status) = (&cluster.records, cluster.records.raft().status());
-    if status.is_replica || !status.has_quorum() || !store.has_level(RESTRICTIONS)? {
+    if status.is_replica || !status.has_quorum() {
         return Ok(());
     }
 

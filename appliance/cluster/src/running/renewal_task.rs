@@ -21,7 +21,6 @@ use crate::pki::certificate::Certificate;
 use crate::pki::keyring::KeyringError;
 use crate::pki::node_keys::Rights;
 use crate::pki::seal::SealKey;
-use crate::records::feature_level::RESTRICTIONS;
 use crate::records::record_store::{self, RecordStoreError, Versioned};
 use crate::records::{self, CaPhase, CaRecord, MemberRecord, author};
 
@@ -257,9 +256,7 @@ async fn replace_exposed(
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     let is_due = ca_rotation::is_exposed(&record.value)
         && record.value.phase == CaPhase::Stable
-        && record.value.previous.is_empty()
-        // Otherwise the next CA would have the stolen seal key.
-        && cluster.records.has_level(RESTRICTIONS)?;
+        && record.value.previous.is_empty();
     if !is_due {
         return Ok(());
     }

@@ -273,7 +273,7 @@ impl StatusInputs<'_> {
 
     /// Alarms about members that are too old for the feature level of the cluster.
     fn outdated_members(&self) -> impl Iterator<Item = Problem> {
-        let outdated = self.records.iter().filter(|record| record.supported_level() < self.feature_level);
+        let outdated = self.records.iter().filter(|record| record.feature_level < self.feature_level);
         outdated.map(|MemberRecord { name, version, .. }| {
             let text = format!("{name} needs an upgrade: its version {version} is too old for the cluster; it keeps its last ruleset");
             Problem::new(ProblemKind::OldVersion, [name], text)
@@ -310,7 +310,7 @@ impl StatusInputs<'_> {
             api: addresses(|record| record.api.clone()),
             version: Some(record.map(|record| record.version.clone()).unwrap_or_default()),
             site: record.map(|record| record.site.clone()).unwrap_or_default(),
-            feature_level: Some(record.map_or(0, MemberRecord::supported_level)),
+            feature_level: Some(record.map_or(0, |record| record.feature_level)),
             reachable,
             failure: self
                 .connections

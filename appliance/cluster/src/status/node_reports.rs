@@ -28,7 +28,6 @@ use tokio::sync::{mpsc, watch};
 
 use crate::data_dir::files;
 use crate::peers::peer_directory::{Peers, send_if_changed};
-use crate::records::feature_level::{REPLICAS, SETTINGS};
 use crate::records::{self, MemberId, MemberRecord, author, record_store};
 
 /// A failure of the store of the reports. No caller distinguishes the reasons.
@@ -70,7 +69,7 @@ pub struct HostStatus {
     pub age_ms: u64,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub alarms: Vec<String>,
-    /// The same texts, with their commands as separate parts. Older nodes do not report it.
+    /// The same texts, with their commands as separate parts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub alarm_parts: Vec<Message>,
     /// Older nodes do not report it.
@@ -179,7 +178,7 @@ pub struct NodeReports {
     own_id: MemberId,
     /// The report of this node.
     own: watch::Sender<Vec<u8>>,
-    /// The copy of that report which the transport sends to the leader. Empty while older members would not understand it.
+    /// The copy of that report which the transport sends to the leader.
     sent: watch::Sender<Vec<u8>>,
     received: Arc<Mutex<ReceivedReports>>,
     contested: Arc<Mutex<BTreeSet<MemberId>>>,
@@ -310,10 +309,8 @@ impl NodeReports {
         let mut own = self.own.subscribe();
         let mut batch = Vec::new();
         loop {
-            if peers.borrow_and_update().feature_level >= REPLICAS {
-                send_if_changed(&self.sent, own.borrow_and_update().clone());
-            }
-            send_if_changed(&self.too_old, peers.borrow().too_old.clone());
+            send_if_changed(&self.sent, own.borrow_and_update().clone());
+            send_if_changed(&self.too_old, peers.borrow_and_update().too_old.clone());
 
             let is_replica = roles.borrow().is_replica;
             let stored = tokio::select! {
@@ -452,9 +449,7 @@ fn put(id: MemberId, report: &LatestReport, records: &Reader) -> Result<Option<O
     if let Some(state) = &mut status.host_state {
         state.policy_may_be_old |= status.disconnected.is_some();
     }
-    if member.supported_level() >= SETTINGS {
-        status.settings = with_default_settings(status.settings);
-    }
+    status.settings = with_default_settings(status.settings);
     let report: AnyResource = NodeReport { metadata: metadata(&member), status }.into();
     Ok(Some(Op::Put { key: Key::from(report.key().path()), value: serde_json::to_vec(&report)? }))
 }

@@ -11,7 +11,6 @@
 use std::time::{Duration, Instant};
 
 use appliance_cluster::housekeeping_clock::HousekeepingClock;
-use appliance_cluster::records::feature_level::{self, BANS, LARGE_VALUES};
 use appliance_cluster::records::record_store::{RecordStore, RecordStoreError};
 use appliance_cluster::records::{ARCHIVE, author};
 use appliance_storage::{Command, Fatal, Key, Revision};
@@ -96,16 +95,10 @@ impl Compactor {
         Ok(self.store.reader().compaction_due(now_ms)?.max(self.due_by_size()?))
     }
 
-    /// The limit in bytes. `None` while some members cannot read a history from which large changes are missing.
-    fn limit(&self) -> Result<Option<Limit>, Fatal> {
-        let reader = self.store.reader();
-        (feature_level::of_cluster(reader)? >= LARGE_VALUES).then(|| Limit::read(reader)).transpose()
-    }
-
     /// The revision to compact to, if the store or the archive exceeds its half of the limit.
     fn due_by_size(&self) -> Result<Option<Revision>, Fatal> {
         let reader = self.store.reader();
-        let Some(Limit { bytes, since }) = self.limit()? else { return Ok(None) };
+        let Limit { bytes, since } = Limit::read(reader)?;
 
         if reader.history_bytes(since) > bytes / 2 {
             return Ok(Some(reader.first_revision_within(bytes / 4)));
@@ -121,22 +114,12 @@ impl Compactor {
 
     /// Removes the revisions before this one from the history of the store.
     pub(crate) async fn compact(&self, before: Revision) -> Result<(), RecordStoreError> {
-        let (store, reader, limit) = (&self.store, self.store.reader(), self.limit()?);
-        let knows_large_values = limit.is_some();
-        let mut writer =
-            archive::Writer::new(store, author::node(&self.node_name, "compaction"), knows_large_values)?;
+        let (store, reader) = (&self.store, self.store.reader());
+        let Limit { bytes, since } = Limit::read(reader)?;
+        let mut writer = archive::Writer::new(store, author::node(&self.node_name, "compaction"))?;
         let archived = archive::range(reader)?;
 
-        let mut classes = self.history.classes().await?;
-
-        // Older members need every large change and every ban to read a past state, so these count as policy until all are upgraded.
-        let knows_bans = feature_level::of_cluster(reader)? >= BANS;
-        for class in classes.values_mut() {
-            if (*class == Class::LargePolicy && !knows_large_values) || (*class == Class::Ban && !knows_bans)
-            {
-                *class = Class::Policy;
-            }
-        }
+        let classes = self.history.classes().await?;
 
         // Copy the changes that must stay to the archive.
         let mut retained = Retained::newest(&classes, self.kept);
@@ -159,12 +142,9 @@ impl Compactor {
             false => classes.get(&part.revision).copied().unwrap_or(Class::Policy),
         };
         let mut parts = archive::parts(reader);
-        if let Some(Limit { bytes, since }) = limit {
-            let counted = parts.iter().filter(|part| part.revision >= since);
-            let sizes: Vec<_> =
-                counted.map(|part| (part.revision, class_of(part), part.bytes as u64)).collect();
-            retained = retained.within(&sizes, bytes / 2);
-        }
+        let counted = parts.iter().filter(|part| part.revision >= since);
+        let sizes: Vec<_> = counted.map(|part| (part.revision, class_of(part), part.bytes as u64)).collect();
+        retained = retained.within(&sizes, bytes / 2);
         parts.retain(|part| !retained.keeps(part.revision, class_of(part)));
 
         writer.finish(retained, before, parts).await?;

@@ -41,8 +41,8 @@ pub struct Usage {
 impl Limit {
     /// Reads the limit that an administrator has set, or else returns the default.
     ///
-    /// A limit that was set applies to all revisions. The default applies only from the upgrade that introduced it, so that this upgrade
-    /// removes no history.
+    /// A limit that was set applies to all revisions. The default applies only from the record that the migration writes, so that an
+    /// upgrade removes no history.
     pub(crate) fn read(reader: &Reader) -> Result<Limit, Fatal> {
         let key = ResourceKey::global(Kind::SafetySettings, SAFETY_SETTINGS);
         let record = reader.get(&key.path().into())?;
@@ -53,7 +53,7 @@ impl Limit {
         }
 
         let upgrade = reader.get(&Key::from(HISTORY_LIMITED))?;
-        let since = upgrade.map_or(Revision::ZERO, |record| record.create_revision);
+        let since = upgrade.map_or(reader.revision(), |record| record.create_revision);
         Ok(Limit { bytes: HISTORY_MIB_DEFAULT.unsigned_abs() * MEBIBYTE, since })
     }
 }

@@ -285,12 +285,10 @@ pub fn creation_time(millis: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use appliance_cluster::records::{FEATURE_LEVEL, feature_level};
-    use appliance_storage::{Author, Op};
+
     use serde_json::json;
 
     use super::*;
-    use crate::testing::TestRegistry;
 
     fn tier(value: serde_json::Value) -> AnyResource {
         let mut object =
@@ -370,26 +368,6 @@ mod tests {
             (Kind::ClusterInformation, "default", Delete, false),
         ] {
             assert_eq!(protect(kind, name, operation).is_err(), refused, "{operation:?} {kind:?} {name}");
-        }
-    }
-
-    #[tokio::test]
-    async fn nat_that_would_close_an_older_member_waits_for_its_upgrade() {
-        let node = TestRegistry::start().await;
-
-        for (level, value_length, is_refused) in [(13, 900, false), (13, 1_014, true), (14, 1_014, false)] {
-            let put =
-                Op::Put { key: FEATURE_LEVEL.into(), value: json!({"level": level}).to_string().into() };
-            node.cluster.records.txn(Author::default(), Vec::new(), vec![put]).await.unwrap();
-
-            let selector = format!("site != '{}'", "x".repeat(value_length));
-            let object = json!({"kind": "NatPolicy", "apiVersion": "appliance/v1", "metadata": {"name": "web"},
-                "spec": {"selector": selector, "portForward": {"port": 80, "toPort": 81}}});
-            let nat =
-                create(AnyResource::from_value(object, Unknown::Refuse).unwrap(), &new_metadata()).unwrap();
-
-            let refusal = feature_level::missing_level(node.registry.reader(), &nat).unwrap();
-            assert_eq!(refusal.is_some(), is_refused, "level {level}: {refusal:?}");
         }
     }
 

@@ -7,15 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_cluster::records::OPEN_TRIAL;
-use appliance_cluster::records::feature_level::{self, BULK_WRITES};
 use appliance_planner::facts::Facts;
 use appliance_planner::plan::{ObjectPlan, Operation};
 use appliance_planner::request::Request;
 use appliance_resources::kinds::trial::Named;
 use appliance_resources::protection::endpoint_key;
-use appliance_resources::{
-    Kind, Message, ObjectMeta, Reason, ResourceKey, Status, Trial, TrialDeletion, Writers,
-};
+use appliance_resources::{Kind, Message, ObjectMeta, Reason, ResourceKey, Trial, TrialDeletion, Writers};
 use appliance_storage::{Compare, Key, Op, Revision};
 
 use super::plan::{Purpose, Refused, WritePlan};
@@ -64,10 +61,6 @@ pub struct Done {
 
 impl Write<'_> {
     pub async fn command(&self, command: &Command<'_>, options: &WriteOptions) -> Result<Done, ApiError> {
-        if let Some(why) = feature_level::why_below(self.registry.reader(), BULK_WRITES, "this command")? {
-            return Err(Status::forbidden_path(why).into());
-        }
-
         // If the time of the open trial is over, end it first. That records its expired protections, which these commands must see.
         if let Some(open) = open_trial::read(self.registry.reader())?
             && self.registry.trial_clock().time_left(&open).is_zero()

@@ -13,7 +13,7 @@ use appliance_resources::Status;
 use appliance_storage::{Author, Key, Op, Reply, Revision};
 
 use super::change_cause;
-use super::plan::{Purpose, Step, WritePlan};
+use super::plan::{Step, WritePlan};
 use super::proposal::Proposal;
 use super::write_request::WriteRequest;
 use crate::error::ApiError;
@@ -45,14 +45,10 @@ impl<'a> Commit<'a> {
     }
 
     /// Refuses the plan of a dry run if [`Commit::send`] would refuse it for its size. Its steps are small.
-    pub(super) async fn check_size(&self, plan: &WritePlan) -> Result<(), ApiError> {
-        let proposal = Proposal {
-            compare: plan.compare.clone(),
-            then: plan.ops.clone(),
-            is_bulk: is_bulk(&plan.purpose),
-        };
+    pub(super) fn check_size(&self, plan: &WritePlan) -> Result<(), ApiError> {
+        let proposal = Proposal { compare: plan.compare.clone(), then: plan.ops.clone() };
 
-        proposal.check_dry_run(self.author.clone(), self.registry.reader()).await
+        proposal.check_size()
     }
 
     /// Proposes the commands of a plan. Returns `None` if a condition has failed, so that another plan is needed.
@@ -63,7 +59,7 @@ impl<'a> Commit<'a> {
     }
 
     async fn send_all(&mut self, plan: WritePlan) -> Result<Option<Applied>, ApiError> {
-        let WritePlan { compare, ops, steps, purpose, .. } = plan;
+        let WritePlan { compare, ops, steps, .. } = plan;
         let reader = self.registry.reader();
         if let Some(replies) = faults::lost_write(&ops, reader.revision()) {
             return Ok(Some((reader.revision(), replies)));
@@ -77,7 +73,7 @@ impl<'a> Commit<'a> {
         // is `None` for a failed condition, or the result of an earlier request.
         if !steps.is_empty() && !self.is_bound {
             let then = vec![Op::Get { key: self.key.clone() }];
-            let read = self.propose(Proposal { compare: compare.clone(), then, is_bulk: false }).await?;
+            let read = self.propose(Proposal { compare: compare.clone(), then }).await?;
             if !self.is_bound {
                 return Ok(read);
             }
@@ -88,13 +84,13 @@ impl<'a> Commit<'a> {
             let count = ops.iter().filter(|op| op.key().as_str() != Some(TEST_GUARD)).count();
             let author = Author { request: None, ..self.author.clone() };
             let mut step = WriteRequest::new(self.registry.raft(), reader, author, &self.key);
-            if step.send(Proposal { compare, then: ops, is_bulk: false }).await?.is_none() {
+            if step.send(Proposal { compare, then: ops }).await?.is_none() {
                 return Ok(None);
             }
             self.dependents += count;
         }
 
-        self.propose(Proposal { compare, then: ops, is_bulk: is_bulk(&purpose) }).await
+        self.propose(Proposal { compare, then: ops }).await
     }
 
     /// Proposes a command with the request id. The result can be that of an earlier request. Returns `None` if a condition has failed, or
@@ -137,10 +133,6 @@ impl<'a> Commit<'a> {
     pub(super) fn partly_done(&self, error: ApiError) -> ApiError {
         after_deleting(self.dependents, error)
     }
-}
-
-fn is_bulk(purpose: &Purpose) -> bool {
-    !matches!(purpose, Purpose::Object)
 }
 
 /// The error of a request that has already deleted `count` objects. If it was 503, it becomes a timeout, because 503

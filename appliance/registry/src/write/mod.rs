@@ -49,6 +49,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 
+use appliance_cluster::records::feature_level;
 use appliance_resources::{Reason, ResourceKey, Status};
 use appliance_storage::{Author, Key, Op, Record, Reply, Revision};
 
@@ -156,6 +157,14 @@ impl<'a> Write<'a> {
         dry_run: bool,
         plan: impl FnMut() -> Result<(WritePlan, T), Refused>,
     ) -> Result<Outcome<T>, Refused> {
+        // The node's own writes go on, because it must start and end its trials in any cluster.
+        if self.client.is_some()
+            && let Some(why) =
+                feature_level::why_below_floor(self.registry.reader()).map_err(ApiError::from)?
+        {
+            return Err(Status::forbidden_path(why).into());
+        }
+
         let key = object.map_or_else(|| Key::from("transaction"), |object| Key::from(object.path()));
         let mut commit = Commit::new(self.registry, self.author.clone(), key);
         let refused = match self.attempts(&mut commit, dry_run, plan).await {
@@ -202,7 +211,7 @@ impl<'a> Write<'a> {
                 if let Err(error) = guard.check(plan).await {
                     checked = Err(error.into());
                 } else if dry_run && !plan.ops.is_empty() {
-                    Box::pin(commit.check_size(plan)).await?;
+                    commit.check_size(plan)?;
                 }
             }
 

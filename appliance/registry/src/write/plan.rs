@@ -121,11 +121,6 @@ impl WritePlan {
         if let Some(why) = feature_level::missing_level(reader, next)? {
             return Err(Status::forbidden(next.kind(), &next.meta().name, &why).into());
         }
-        if stored.is_none()
-            && let Some(why) = feature_level::reserved_name(reader, &next.key())?
-        {
-            return Err(Status::forbidden(next.kind(), &next.meta().name, &why).into());
-        }
 
         // A required object that this transaction changes must exist after it. Any other one must exist in the store, which becomes a
         // condition of the plan, once for each object.

@@ -1,13 +1,11 @@
 //! Encodes a write as a command for the Raft log, and enforces the limits for its size.
 //!
-//! The form depends on the cluster's feature level, because every member must be able to apply the command. Newer levels send a large value
-//! as a delta, and upload a command in parts if it is too large for one log entry.
+//! A large value is sent as a delta, and a command is uploaded in parts if it is too large for one log entry.
 
-use appliance_cluster::records::feature_level::{self, LARGE_VALUES, UPLOADED_WRITES};
 use appliance_resources::{AnyResource, Kind, OBJECT_BYTES_MAX, Status};
 use appliance_storage::{
-    Author, BULK_BYTES_MAX, COMMAND_BYTES_MAX, Command, Compare, Delta, Edit, Fatal, LARGE_VALUE_BYTES, Op,
-    Reader, UPLOAD_BYTES_MAX, VALUE_BYTES_MAX, WRITE_ENCODED_BYTES_MAX, WRITE_OPS_MAX,
+    Author, COMMAND_BYTES_MAX, Command, Compare, Delta, Edit, Fatal, LARGE_VALUE_BYTES, Op, Reader,
+    UPLOAD_BYTES_MAX, VALUE_BYTES_MAX, WRITE_ENCODED_BYTES_MAX, WRITE_OPS_MAX,
 };
 
 use crate::error::ApiError;
@@ -23,8 +21,6 @@ const DELETION_BYTES: usize = 256;
 pub(crate) struct Proposal {
     pub(crate) compare: Vec<Compare>,
     pub(crate) then: Vec<Op>,
-    /// Whether it may have many objects. Members below the feature level for large values have another command for that.
-    pub(crate) is_bulk: bool,
 }
 
 /// An encoded command, and how it reaches the members.
@@ -57,18 +53,6 @@ pub(crate) fn check_object_size(object: &AnyResource, bytes: usize) -> Result<()
 }
 
 impl Proposal {
-    /// Refuses a dry run if the real write would be too large.
-    pub(crate) async fn check_dry_run(self, author: Author, reader: &Reader) -> Result<(), ApiError> {
-        let level = feature_level::of_cluster(reader)?;
-        if level >= UPLOADED_WRITES {
-            return self.check_size(level);
-        }
-
-        // Without uploads, the size after compression has a limit too.
-        let (Encoded::Entry(command) | Encoded::Upload(command)) = self.encode(author, reader).await?;
-        Ok(Command::check_new(&command).map_err(Status::bad_request)?)
-    }
-
     /// Encodes the command. The deltas and the compression of a large one can take seconds, so they run on another thread.
     pub(crate) async fn encode(self, author: Author, reader: &Reader) -> Result<Encoded, ApiError> {
         if self.bytes() <= COMMAND_BYTES_MAX {
@@ -80,12 +64,14 @@ impl Proposal {
     }
 
     fn encode_blocking(self, author: Author, reader: &Reader) -> Result<Encoded, ApiError> {
-        let level = feature_level::of_cluster(reader)?;
-        let command = self.into_command(author, reader, level)?;
+        self.check_size()?;
+
+        let Proposal { compare, then } = self;
+        let then = then.into_iter().map(|op| edit(op, &compare, reader)).collect::<Result<_, _>>()?;
+        let command = Command::Write { author, compare, then, otherwise: Vec::new() };
+
         let encoded = command.encode();
-        let fits = encoded.len() <= WRITE_ENCODED_BYTES_MAX && command.check().is_ok();
-        // Below the level, Raft refuses a command that does not fit.
-        if fits || level < UPLOADED_WRITES {
+        if encoded.len() <= WRITE_ENCODED_BYTES_MAX && command.check().is_ok() {
             return Ok(Encoded::Entry(encoded));
         }
         command.check_upload().map_err(Status::bad_request)?;
@@ -102,7 +88,7 @@ impl Proposal {
     }
 
     /// Applies the limits of the store, whose own refusals speak of operations and compares.
-    fn check_size(&self, level: u32) -> Result<(), ApiError> {
+    pub(crate) fn check_size(&self) -> Result<(), ApiError> {
         let objects = self.then.len().max(self.compare.len());
         if objects > WRITE_OPS_MAX {
             let why = format!(
@@ -113,39 +99,13 @@ impl Proposal {
         }
 
         let bytes = self.bytes();
-        let limit = if level >= UPLOADED_WRITES { UPLOAD_BYTES_MAX } else { BULK_BYTES_MAX };
-        if bytes > limit {
-            let why =
-                format!("limit is {limit} bytes for all objects, they have {bytes}; write fewer at once");
+        if bytes > UPLOAD_BYTES_MAX {
+            let why = format!(
+                "limit is {UPLOAD_BYTES_MAX} bytes for all objects, they have {bytes}; write fewer at once"
+            );
             return Err(Status::too_large(why).into());
         }
         Ok(())
-    }
-
-    /// The command, in a form that all members at this feature level can apply.
-    fn into_command(self, author: Author, reader: &Reader, level: u32) -> Result<Command, ApiError> {
-        self.check_size(level)?;
-
-        let bytes = self.bytes();
-        let Proposal { compare, then, is_bulk } = self;
-        Ok(if level >= LARGE_VALUES {
-            let then = then.into_iter().map(|op| edit(op, &compare, reader)).collect::<Result<_, _>>()?;
-            Command::Write { author, compare, then, otherwise: Vec::new() }
-        } else {
-            let command = match is_bulk {
-                false => Command::Txn { author, compare, then, otherwise: Vec::new() },
-                true => Command::Bulk { author, compare, ops: then },
-            };
-            // If the command is too large for this level, say why the cluster is below the level that would accept it.
-            if bytes > COMMAND_BYTES_MAX
-                && Command::check_new(&command.encode()).is_err()
-                && let Some(why) =
-                    feature_level::why_below(reader, LARGE_VALUES, &format!("a write of {bytes} bytes"))?
-            {
-                return Err(Status::too_large(why).into());
-            }
-            command
-        })
     }
 }
 

@@ -4,7 +4,6 @@
 //! changed in the meantime. Conditions between objects hold for the state after the transaction: it may create a tier together
 //! with its policies, and delete them together.
 
-use appliance_cluster::records::feature_level::{self, BULK_WRITES};
 use appliance_resources::server_side_apply::{self, Writer};
 use appliance_resources::{AnyResource, ResourceKey, Status};
 use appliance_storage::{Key, Op, Reader, Record, Revision};
@@ -80,9 +79,6 @@ pub struct Committed {
 impl Write<'_> {
     /// Makes all changes in one revision. Each object may occur once.
     pub async fn transact(&self, changes: &[Change], options: &WriteOptions) -> Result<Committed, Refused> {
-        if let Some(why) = feature_level::why_below(self.registry.reader(), BULK_WRITES, "a transaction")? {
-            return Err(Status::forbidden_path(why).into());
-        }
         Ok(match self.run(None, options.dry_run, || self.plan_changes(changes, options)).await? {
             Outcome::Unstored { planned, ops, revision } => {
                 Committed { revision, effects: planned, unstored: ops }

@@ -2,8 +2,7 @@
 
 use std::time::Instant;
 
-use appliance_cluster::records::feature_level::UPLOADED_WRITES;
-use appliance_cluster::records::{ARCHIVE, FEATURE_LEVEL, UPLOADS, author};
+use appliance_cluster::records::{ARCHIVE, UPLOADS, author};
 use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::{Author, Compare, Key, Op, Record, RequestId, Revision};
 
@@ -176,21 +175,14 @@ async fn abandoned_upload_changes_nothing_allows_a_retry_and_is_deleted() {
 }
 
 #[tokio::test]
-async fn write_above_the_limit_of_the_feature_level_is_refused_without_an_upload() {
-    for (level, values, limit) in [
-        (UPLOADED_WRITES - 1, uniform(17, 1), 16 * MIB),
-        (UPLOADED_WRITES - 1, incompressible(), 5 * MIB),
-        (UPLOADED_WRITES, uniform(64, 1), 64 * MIB),
-    ] {
-        let node = TestRegistry::start().await;
-        let put = Op::Put { key: FEATURE_LEVEL.into(), value: format!(r#"{{"level": {level}}}"#).into() };
-        node.cluster.records.txn(Author::default(), Vec::new(), vec![put]).await.unwrap();
-        let before = node.registry.reader().revision();
-        let error = write(&node, 1, &values).await.unwrap_err();
-        assert_eq!(error.status().code, 413);
-        assert!(error.to_string().contains(&format!("limit is {limit} bytes")), "{error}");
-        assert_eq!(node.registry.reader().revision(), before);
-    }
+async fn write_above_the_limit_is_refused_without_an_upload() {
+    let node = TestRegistry::start().await;
+    let before = node.registry.reader().revision();
+
+    let error = write(&node, 1, &uniform(64, 1)).await.unwrap_err();
+    assert_eq!(error.status().code, 413);
+    assert!(error.to_string().contains(&format!("limit is {} bytes", 64 * MIB)), "{error}");
+    assert_eq!(node.registry.reader().revision(), before);
 }
 
 /// The result of a dry run, which must be that of the real write.

@@ -27,7 +27,7 @@ impl Host {
     pub(super) fn request(&self, token: &str) -> Value {
         json!({
             "token": token, "member": self.member, "name": self.name, "csr": self.csr,
-            "adminCsr": self.csr, "featureLevel": feature_level::RESTRICTIONS,
+            "adminCsr": self.csr, "featureLevel": feature_level::FLOOR,
             "peer": ["10.0.0.9:2380"], "api": ["10.0.0.9:6443"], "version": "0.1.0", "protocol": JOIN_PROTOCOL,
             "nowMs": author::now_ms(),
         })

@@ -4,11 +4,9 @@ use std::time::{Duration, Instant};
 
 use appliance_agent::questions::Question;
 use appliance_agent::questions::ask_nodes::AskNodes;
-use appliance_cluster::records::feature_level::{self, REPLICAS};
 use appliance_protocol::members::{Ping, PingResult};
 use appliance_protocol::path;
-use appliance_registry::error::{ApiError, unavailable};
-use appliance_resources::Reason;
+use appliance_registry::error::unavailable;
 use bytes::Bytes;
 use http::StatusCode;
 use serde_json::Value;
@@ -24,10 +22,6 @@ pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 pub(crate) async fn ping(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let request: Ping = decode(body)?;
     let cluster = api.cluster();
-    if feature_level::of_cluster(cluster.records.reader())? < REPLICAS {
-        let reason = "some members have a version without this command; upgrade them first";
-        return Err(ApiError::new(409, Some(Reason::Conflict), reason.to_owned()));
-    }
 
     let time_limit = Duration::from_millis(request.timeout_ms).min(TIMEOUT_MAX);
     if cluster.records.raft().status().is_replica {

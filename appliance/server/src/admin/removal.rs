@@ -8,8 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::members::membership::{self, MembershipError};
-use appliance_cluster::members::raise_feature_level::why_missing;
-use appliance_cluster::records::feature_level::FLEETS;
 use appliance_cluster::records::{self, MemberId, MemberRecord, RemovedRecord, silent_hosts};
 use appliance_protocol::members::{MemberName, REMOVED_AT_ONCE_MAX, Removal, Removed, RemovedHost};
 use appliance_registry::error::ApiError;
@@ -34,7 +32,7 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let cluster = api.cluster();
     let author = call.author()?;
     cluster.records.catch_up().await?;
-    check(cluster, &request).await?;
+    check(&request)?;
 
     let mut removed = Removed::default();
     let mut records = Vec::new();
@@ -131,16 +129,11 @@ fn first_batch<'a>(hosts: &'a [MemberRecord], objects: &Objects) -> &'a [MemberR
     &hosts[..fitting.count().max(1).min(hosts.len())]
 }
 
-async fn check(cluster: &ClusterHandle, request: &Removal) -> Result<(), ApiError> {
+fn check(request: &Removal) -> Result<(), ApiError> {
     if request.hosts.is_empty() && request.labels.is_empty() && request.silent_for_seconds.is_none() {
         return Err(Status::bad_request("the request needs hosts, labels or silentForSeconds").into());
     }
 
-    if (request.purge || request.silent_for_seconds.is_some())
-        && let Some(why) = why_missing(cluster, FLEETS, "a removal with --purge or --silent-for").await?
-    {
-        return Err(conflict(why));
-    }
     Ok(())
 }
 

@@ -11,10 +11,9 @@ use appliance_cluster::access::role::Role;
 use appliance_cluster::join::returning::ReturningHost;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::peers::peers_file::{self, MemberAddresses};
-use appliance_cluster::records::feature_level::{self, REPLICAS};
+use appliance_cluster::records::feature_level;
 use appliance_cluster::recovery::{quorum_probe, replaced_host};
 use appliance_cluster::status::cluster_status::{QuorumStatus, StatusInputs};
-use appliance_cluster::status::node_reports::HostStatus;
 use appliance_cluster::status::trust_notes;
 use appliance_consensus::transport::{OutboundState, member_cluster};
 use appliance_protocol::problem::{Problem, ProblemKind};
@@ -25,7 +24,7 @@ use appliance_registry::history::Usage;
 use appliance_registry::{expired_protection, stored};
 use appliance_resources::host::drop_problem::{DROP_PROBLEMS_MAX, DropProblem};
 use appliance_resources::host::state::expired_trial_message;
-use appliance_resources::{Kind, Message, NodeReport, NodeReportStatus, ResourceKey};
+use appliance_resources::{Kind, Message, ResourceKey};
 use appliance_storage::Key;
 use http::StatusCode;
 
@@ -242,9 +241,6 @@ fn waits_for_data(cluster: &ClusterHandle) -> String {
 /// received itself.
 async fn hosts(api: &Api) -> Result<Hosts, ApiError> {
     let cluster = api.cluster();
-    if feature_level::of_cluster(cluster.records.reader())? < REPLICAS {
-        return stored_hosts(cluster);
-    }
     Ok(host_reports::of_leader(cluster).await?.unwrap_or_else(|| host_reports::received(cluster)))
 }
 
@@ -253,18 +249,4 @@ async fn hosts(api: &Api) -> Result<Hosts, ApiError> {
 pub(crate) async fn get_hosts(api: &Api, call: &Call<'_>) -> Answer {
     let hosts = if call.is_forwarded() { None } else { host_reports::of_leader(api.cluster()).await? };
     Ok(json(StatusCode::OK, &hosts.unwrap_or_else(|| host_reports::received(api.cluster()))))
-}
-
-/// The reports in the store, in a cluster with older members.
-fn stored_hosts(cluster: &ClusterHandle) -> Result<Hosts, ApiError> {
-    let mut hosts = Hosts::new();
-    for member in cluster.records.members_local()? {
-        let key = Key::from(ResourceKey::global(Kind::NodeReport, &member.name).path());
-        let Some(record) = cluster.records.reader().get(&key)? else { continue };
-        if let Ok(NodeReport { status, .. }) = serde_json::from_slice(&record.value) {
-            let NodeReportStatus { state, revision, .. } = status;
-            hosts.insert(member.id, HostStatus { state, revision, ..HostStatus::default() });
-        }
-    }
-    Ok(hosts)
 }

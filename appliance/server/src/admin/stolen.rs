@@ -1,7 +1,6 @@
 //! `POST /cluster/members/…/stolen`: removes a stolen host, and tells the administrator what is left to do.
 
 use appliance_cluster::members::theft::Theft;
-use appliance_cluster::records::feature_level::RESTRICTIONS;
 use appliance_cluster::records::{self, CredentialRecord};
 use appliance_protocol::credentials::unrecorded_note;
 use appliance_protocol::members::Preview;
@@ -93,12 +92,10 @@ async fn rotation(api: &Api, theft: &Theft) -> Result<Message, ApiError> {
     let cut_off =
         hosts.chain(credentials).chain(["each copy of an admin.kubeconfig, and each join token".to_owned()]);
 
-    let when =
-        if api.cluster().records.has_level(RESTRICTIONS)? { "" } else { " when all members are upgraded" };
     Ok(Message::from(
         "\nIt may have had the key of the CA, with which a thief can act as any administrator. ",
     )
-    .then(format!("The leader begins a rotation{when}; follow it with "))
+    .then("The leader begins a rotation; follow it with ")
     .mention("ca status")
     .then(", and finish it soon with ")
     .mention("ca rotate --finish")

@@ -22,7 +22,7 @@ pub(super) async fn cluster_of_n1() -> Harness {
         peer: vec!["10.0.0.1:2380".to_owned()],
         api: vec!["127.0.0.1:6443".to_owned(), "10.0.0.1:6443".to_owned()],
         version: "0.1.0".to_owned(),
-        feature_level: feature_level::RESTRICTIONS,
+        feature_level: feature_level::FLOOR,
         protocol: appliance_consensus::transport::PROTOCOL,
         ..MemberRecord::new(MemberId(1), "n1", OffsetDateTime::now_utc())
     };

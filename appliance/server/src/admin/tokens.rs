@@ -6,9 +6,8 @@ use appliance_cluster::access::token::JoinToken;
 use appliance_cluster::address::parse_node_name;
 use appliance_cluster::data_dir::taken_ports;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
-use appliance_cluster::members::raise_feature_level::why_missing;
 use appliance_cluster::peers::own_addresses::reachable_host;
-use appliance_cluster::records::feature_level::{FLEETS, PROTECTION, RESTRICTIONS};
+use appliance_cluster::records::feature_level;
 use appliance_cluster::records::{self, Other, TokenRecord, whole_seconds};
 use appliance_planner::request::token_protection;
 use appliance_protocol::credentials::{IssuedToken, TokenInfo, TokenRequest};
@@ -89,22 +88,8 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
 
     let cluster = api.cluster();
 
-    // Refuse the options that not all members support yet.
-    if (request.protect.is_some() || request.ephemeral_seconds.is_some())
-        && let Some(why) =
-            why_missing(cluster, FLEETS, "a token with --ephemeral or with options of protect").await?
-    {
-        return Err(conflict(why));
-    }
-    if (request.restricted || request.node_name.is_some())
-        && let Some(why) =
-            why_missing(cluster, RESTRICTIONS, "a token that is restricted or has a node name").await?
-    {
-        return Err(conflict(why));
-    }
-    if !request.labels.is_empty()
-        && let Some(why) = why_missing(cluster, PROTECTION, "a token with labels").await?
-    {
+    // A member that is too old would admit the host without the options of its token.
+    if let Some(why) = feature_level::why_below_floor(cluster.records.reader())? {
         return Err(conflict(why));
     }
 

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::records::MemberId;
-use appliance_cluster::records::feature_level::SILENT_HOSTS;
 use appliance_protocol::enforcement::LagCause;
 use appliance_registry::bans;
 use appliance_registry::history::History;
@@ -99,11 +98,7 @@ fn followed_leader(cluster: &ClusterHandle) -> Option<MemberId> {
     let status = cluster.records.raft().status();
     let can_succeed = status.voters.contains(&status.node_id) && !status.is_leader();
 
-    if can_succeed && cluster.records.has_level(SILENT_HOSTS).ok()? {
-        status.leader.map(MemberId)
-    } else {
-        None
-    }
+    status.leader.filter(|_| can_succeed).map(MemberId)
 }
 
 fn has_only_bans(reader: &Reader, revision: Revision) -> bool {

@@ -5,7 +5,6 @@
 use std::time::Duration;
 
 use appliance_cluster::members::cluster_handle::ClusterHandle;
-use appliance_cluster::records::feature_level::SILENT_HOSTS;
 use appliance_cluster::records::silent_hosts::{self, SilentRecord};
 use appliance_cluster::records::{MemberId, Other, author, record_store};
 use appliance_protocol::enforcement::LagCause;
@@ -98,7 +97,7 @@ fn cluster_continues(cluster: &ClusterHandle) -> bool {
     }
 
     let has_other_voter = voters.iter().any(|id| *id != cluster.member);
-    has_other_voter && status.has_quorum() && cluster.records.has_level(SILENT_HOSTS).unwrap_or(false)
+    has_other_voter && status.has_quorum()
 }
 
 fn reaches_majority(leader: MemberId, voters: &[MemberId], reports: &Hosts) -> bool {

@@ -9,7 +9,6 @@ use std::time::Duration;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::members::member_list::MemberList;
 use appliance_cluster::members::silence_clock::SilenceClock;
-use appliance_cluster::records::feature_level::SILENT_HOSTS;
 use appliance_cluster::records::silent_hosts::{self, SilentRecord};
 use appliance_cluster::records::{MemberId, MemberRecord, Other, author, record_store};
 use appliance_cluster::status::node_reports::HostStatus;
@@ -125,7 +124,7 @@ impl LeaderTask for Recorder {
 impl Recorder {
     pub(super) async fn pass(&self, state: &mut State) -> Result<(), ApiError> {
         let store = &self.cluster.records;
-        if !store.has_level(SILENT_HOSTS)? || !store.raft().status().has_quorum() {
+        if !store.raft().status().has_quorum() {
             return Ok(());
         }
 

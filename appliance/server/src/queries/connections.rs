@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use appliance_agent::connections::messages::{Found, Operator, Purpose, Search, SearchReply};
 use appliance_agent::questions::Question;
 use appliance_agent::questions::ask_nodes::{AskNodes, QUESTION_BYTES_MAX};
-use appliance_cluster::records::feature_level::{self, REPLICAS};
 use appliance_protocol::queries::impact::{Connections, NodeConnections, UnknownNode};
 use appliance_registry::error::ApiError;
 use appliance_resources::compact::{CollectMap, CompactSort};
@@ -33,9 +32,7 @@ pub(crate) async fn ask(
         operator: operator(call),
         nodes: Some(nodes.clone()),
     });
-    let answers = if feature_level::of_cluster(api.registry.reader())? < REPLICAS {
-        Err("was not asked, because some members have an old version".to_owned())
-    } else if cluster.restricted {
+    let answers = if cluster.restricted {
         Err("was not asked, because this host is restricted".to_owned())
     } else if question.encode().len() > QUESTION_BYTES_MAX {
         Err(format!("was not asked, because the change has more than {QUESTION_BYTES_MAX} bytes"))

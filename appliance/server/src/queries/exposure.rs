@@ -364,7 +364,7 @@ impl Policy<'_> {
             None => Exposure::of_ports(policy, &host.name, &services, self.detail),
         };
 
-        // An older node does not say whether it enforces the trial.
+        // A host that has not answered does not say whether it enforces the trial.
         let mut state = state.unwrap_or_else(|| HostState {
             trial: self.trial.map(|trial| trial.name.clone()),
             ..host.state()

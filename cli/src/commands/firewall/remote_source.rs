@@ -13,7 +13,7 @@ use appliance_planner::rollback::Rollback;
 use appliance_planner::source::{PlanError, Source};
 use appliance_resources::command::ObjectName;
 use appliance_resources::network::HostNetwork;
-use appliance_resources::{AnyResource, Kind, Message, ResourceKey, TrialPhase, Unknown};
+use appliance_resources::{AnyResource, Kind, ResourceKey, TrialPhase, Unknown};
 
 use crate::client::Client;
 use crate::client::api_path::{collection_path, object_path, with_query};
@@ -90,13 +90,6 @@ impl RemoteSource {
 }
 
 impl Source for RemoteSource {
-    fn why_no_interfaces(&self) -> Result<Option<Message>, PlanError> {
-        Ok(Some(
-            "the node is too old for interfaces, guests and forwarding in commands; upgrade all members"
-                .into(),
-        ))
-    }
-
     fn get(&self, key: &ResourceKey) -> Result<Option<AnyResource>, PlanError> {
         Ok(self.read(Read::Object(key.clone())).first().cloned())
     }

@@ -51,7 +51,6 @@ async fn node(authority: &Authority, member: u64, origin: Origin) -> Node {
         advertise: watch::channel(vec![address.to_string()]).1,
         incoming_dir: folder.path().join("incoming"),
         tls: tls_receiver,
-        oldest_protocol: watch::channel(crate::transport::PROTOCOL_OLDEST).1,
         socket_priority: 0,
         replica_keepalive: Duration::from_secs(1),
         same_site: watch::channel(Removed::new()).1,

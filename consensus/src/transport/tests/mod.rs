@@ -151,7 +151,6 @@ impl Spec {
             advertise: self.advertise.subscribe(),
             incoming_dir: folder.path().join("incoming"),
             tls: tls_receiver,
-            oldest_protocol: watch::channel(super::PROTOCOL_OLDEST).1,
             socket_priority: 0,
             replica_keepalive: Duration::from_secs(1),
             same_site: watch::channel(Removed::new()).1,

@@ -14,12 +14,10 @@ use super::{
 };
 use crate::transport::{certificate::ClusterMember, options::Removed};
 
-/// The newest protocol version that this member supports. Version 2 has feature levels, version 3 has replicas and the
-/// reports of nodes, version 4 has commands with large values and deltas, version 5 limits restricted nodes, and version 6
-/// has the command that activates an upload.
+/// The newest protocol version that this member supports.
 pub const PROTOCOL: u32 = 6;
-/// The oldest protocol version that this member supports. A cluster can require a newer one.
-pub const PROTOCOL_OLDEST: u32 = 1;
+/// The oldest protocol version that this member supports.
+pub const PROTOCOL_OLDEST: u32 = 6;
 
 /// The largest body of a frame before the client is identified, with room for later fields.
 pub(crate) const HELLO_BYTES_MAX: usize = 8 * 1_024;
@@ -29,10 +27,6 @@ const ADVERTISED_MAX: usize = 8;
 
 /// Bytes of one address: the longest DNS name, a colon and a port.
 const ADDRESS_BYTES_MAX: usize = 253 + 6;
-
-/// Zeros that are appended to each received hello. In the shorter hello of an older version, they decode as the defaults of the last three
-/// fields.
-const MISSING_FIELDS: [u8; 3] = [0, 0, 0];
 
 const MAGIC: [u8; 8] = *b"APPLPEER";
 
@@ -45,8 +39,7 @@ pub(crate) enum Purpose {
     Raft,
     /// One snapshot.
     Snapshot,
-    /// The sender is a replica and follows the receiver. Both sides send on this connection. Older versions do not know this
-    /// purpose, but a cluster has replicas only if all its members do.
+    /// The sender is a replica and follows the receiver. Both sides send on this connection.
     Follow {
         /// Each side sends at least one frame in this time.
         keepalive_seconds: u16,
@@ -68,7 +61,7 @@ pub(crate) struct Hello {
     pub(crate) advertise: Vec<String>,
     /// The sender's clock, in milliseconds since 1970. It only serves to measure the difference between the clocks.
     pub(crate) now_ms: u64,
-    /// Whether the sender runs on other hardware than at first. Older versions send neither this field nor the next.
+    /// Whether the sender runs on other hardware than at first.
     pub(crate) has_moved: bool,
     /// How long the sender's process has run.
     pub(crate) running_ms: u64,
@@ -141,8 +134,8 @@ impl Hello {
             return Err(HelloError::Protocol);
         }
 
-        let rest = [frame.body.get(length..).unwrap_or_default(), &MISSING_FIELDS].concat();
-        let (mut hello, _): (Hello, usize) = bincode::decode_from_slice(&rest, BINCODE).map_err(not_hello)?;
+        let rest = frame.body.get(length..).unwrap_or_default();
+        let (mut hello, _): (Hello, usize) = bincode::decode_from_slice(rest, BINCODE).map_err(not_hello)?;
         hello.advertise.retain(|address| is_address(address));
         hello.advertise.truncate(ADVERTISED_MAX);
         Ok(hello)
@@ -243,10 +236,6 @@ mod tests {
         later.extend_from_slice(b"new fields");
         let later = Frame { kind: Kind::Hello, body: later.into() };
         assert_eq!(Hello::read(&later, 1), Ok(hello()));
-
-        let body = frame(&bytes).body;
-        let older = Frame { kind: Kind::Hello, body: body[..body.len() - 3].to_vec().into() };
-        assert_eq!(Hello::read(&older, 1), Ok(Hello { has_moved: false, running_ms: 0, ..hello() }));
     }
 
     #[test]

@@ -433,7 +433,7 @@ impl HostExposure {
         self.host_state = Some(state);
     }
 
-    /// The state of the host. If its node is older or has not answered, the state follows from the other fields.
+    /// The state of the host. If its node has not answered, the state follows from the other fields.
     pub fn state(&self) -> HostState {
         if let Some(state) = &self.host_state {
             return state.clone();

@@ -158,7 +158,6 @@ impl Rules {
             )?;
             check.run(plan);
             check.open_services(fleet.source, plan)?;
-            check.unfiltered_pods(fleet.source, plan)?;
             check.forward_policies(fleet, plan)?;
         }
         Ok(())
@@ -293,11 +292,6 @@ impl Rules {
         facts: &Facts,
     ) -> Result<(), PlanError> {
         let is_forwarded = self.common.forward.is_some();
-        if (is_forwarded || self.common.has_address() || !self.common.on.is_empty())
-            && let Some(why) = source.why_no_interfaces()?
-        {
-            return Err(why.into());
-        }
         let has_addresses = !ends.own.nets.is_empty() || !ends.own.lists.is_empty();
         if is_forwarded && has_addresses {
             return Err("--at takes only hosts, labels and `all`; name the servers with --to".into());

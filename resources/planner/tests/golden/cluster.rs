@@ -10,7 +10,7 @@ use appliance_resources::host::sites::Visibility;
 use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::always_open::AlwaysOpen;
-use appliance_resources::{AnyResource, Kind, Message, ReportedAddresses, ResourceKey, Unknown, patch};
+use appliance_resources::{AnyResource, Kind, ReportedAddresses, ResourceKey, Unknown, patch};
 use ipnet::IpNet;
 use serde_json::{Value, json};
 
@@ -165,10 +165,6 @@ impl Source for Cluster {
 
     fn network(&self, host: &str) -> Result<Option<HostNetwork>, PlanError> {
         Ok(self.member(host).and_then(|host| host.network.clone()))
-    }
-
-    fn why_no_interfaces(&self) -> Result<Option<Message>, PlanError> {
-        Ok(self.has_old_member.then(|| "a member is too old for this command".into()))
     }
 
     fn member_addresses(&self) -> Result<Vec<IpAddr>, PlanError> {

@@ -20,7 +20,7 @@ query!("Exposure", "exposures", ExposureRequest => ExposureStatus, ExposureFlags
 
 /// The spec of an Exposure.
 #[derive(Clone, Default, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "camelCase", expecting = "struct ExposureSpec")]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct ExposureRequest {
     /// The names of members. Without any, the responding one.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]

@@ -21,7 +21,7 @@ query!("Impact", "impacts", ImpactRequest => ImpactStatus, ImpactFlags);
 
 /// The spec of an Impact.
 #[derive(Clone, Default, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "camelCase", expecting = "struct ImpactSpec")]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct ImpactRequest {
     /// Objects that are created, or that replace the stored ones.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -171,7 +171,7 @@ pub struct JoinImpact {
 
 /// The spec of a Sever. It changes no rule, so it counts as a query.
 #[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields, expecting = "struct EmptySpec")]
+#[serde(deny_unknown_fields)]
 pub struct SeverRequest {
     /// Only find the connections. The node reads this parameter with Kubernetes' other options of a write.
     #[serde(skip)]

@@ -2,8 +2,6 @@
 //!
 //! A client creates an object whose `spec` is the request. The node stores nothing, and returns the object with the response as its
 //! `status`. An older node refuses the fields that it does not know, so a request omits each new field that has its default value.
-//!
-//! The serde attribute `expecting` on the requests keeps the error for a `spec` that is not an object as earlier releases worded it.
 
 pub mod exposure;
 pub mod identity;

@@ -13,7 +13,7 @@ query!("RuleUsage", "ruleusages", RuleUsageRequest => RuleUsageStatus<Value>);
 
 /// The spec of a RuleUsage.
 #[derive(Clone, Default, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "camelCase", expecting = "struct Spec")]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct RuleUsageRequest {
     /// Only the policies with this text in the name, the tier, the selector, the command or the comment, or with this port.
     #[serde(skip_serializing_if = "String::is_empty")]

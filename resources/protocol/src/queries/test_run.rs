@@ -9,7 +9,7 @@ query!("TestRun", "testruns", TestRunRequest => TestRunStatus);
 
 /// The spec of a TestRun.
 #[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields, expecting = "struct EmptySpec")]
+#[serde(deny_unknown_fields)]
 pub struct TestRunRequest {}
 
 /// The status of a TestRun.

@@ -20,7 +20,7 @@ query!("Trace", "traces", TraceRequest => received::TraceStatus, TraceFlags);
 
 /// The spec of a Trace.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, expecting = "struct Spec")]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TraceRequest {
     /// The client.
     pub from: String,

@@ -13,7 +13,7 @@ query!("Traffic", "traffics", TrafficRequest => TrafficStatus, TrafficFlags);
 
 /// The spec of a Traffic.
 #[derive(Clone, Default, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "camelCase", expecting = "struct TrafficSpec")]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct TrafficRequest {
     /// The names of members. Without any, all.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
@@ -57,7 +57,7 @@ query!("Suggestion", "suggestions", SuggestionRequest => Suggestion, SuggestionF
 
 /// The spec of a Suggestion.
 #[derive(Clone, Default, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "camelCase", expecting = "struct SuggestionSpec")]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct SuggestionRequest {
     /// Selects the HostEndpoints.
     pub selector: String,

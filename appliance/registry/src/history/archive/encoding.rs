@@ -6,13 +6,10 @@ use appliance_storage::Record;
 use bincode::config::{Configuration, Limit, LittleEndian, Varint};
 use bincode::{Decode, Encode};
 
-use super::released;
-
 /// Maximum size after decompression. It protects the memory from a damaged record.
 const DECODED_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// The first byte of data that is compressed with LZ4. Data with another first byte comes from an earlier version, which compressed with
-/// zlib. That takes much longer for small changes.
+/// The first byte of the data, which says that it is compressed with LZ4.
 const LZ4: u8 = 4;
 
 const ENCODING: Configuration<LittleEndian, Varint, Limit<DECODED_BYTES_MAX>> =
@@ -29,27 +26,7 @@ pub(crate) fn decode<T: Decode<()>>(parts: &[Record]) -> Option<T> {
 }
 
 fn decode_joined<T: Decode<()>>(compressed: &[u8]) -> Option<T> {
-    let encoded = match compressed {
-        [] => return None,
-        [LZ4, block @ ..] => {
-            let (size, block) = lz4_flex::block::uncompressed_size(block).ok()?;
-            lz4_flex::decompress(block, size.min(DECODED_BYTES_MAX)).ok()?
-        }
-        _ => released::decompress(compressed, DECODED_BYTES_MAX)?,
-    };
+    let (size, block) = lz4_flex::block::uncompressed_size(compressed.strip_prefix(&[LZ4])?).ok()?;
+    let encoded = lz4_flex::decompress(block, size.min(DECODED_BYTES_MAX)).ok()?;
     bincode::decode_from_slice(&encoded, ENCODING).ok().map(|(stored, _)| stored)
-}
-
-#[test]
-fn change_of_an_earlier_version_can_be_read() {
-    use std::io::Read;
-
-    let author = appliance_storage::Author { name: "ana".into(), ..Default::default() };
-    let change: super::StoredChange = (author, vec![("a".into(), None, None)]);
-    let (encoded, mut zlib) = (bincode::encode_to_vec(&change, ENCODING).unwrap(), Vec::new());
-    flate2::read::ZlibEncoder::new(&encoded[..], flate2::Compression::default())
-        .read_to_end(&mut zlib)
-        .unwrap();
-    assert_eq!(decode_joined(&zlib), Some(change));
-    assert_eq!(decode_joined::<super::StoredChange>(&[LZ4, 9, 0, 0, 0, 255]), None);
 }

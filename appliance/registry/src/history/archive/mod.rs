@@ -11,7 +11,6 @@
 //! value in the store and leads to ever older values, and the oldest ones can be deleted at any time.
 
 pub(crate) mod encoding;
-mod released;
 pub(crate) mod writer;
 
 use std::ops::Range;

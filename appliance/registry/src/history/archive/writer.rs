@@ -25,8 +25,6 @@ const BATCH_RECORDS_MAX: usize = 500;
 pub(crate) struct Writer<'a> {
     store: &'a RecordStore,
     author: Author,
-    /// Whether large values get records of their own. That requires a feature level at which all members can read such records.
-    separates_values: bool,
     /// The range of the archive when the writer was created.
     range: RangeRecord,
     /// The revision of the record of that range, which each transaction compares.
@@ -36,28 +34,16 @@ pub(crate) struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    pub(crate) fn new(
-        store: &RecordStore,
-        author: Author,
-        separates_values: bool,
-    ) -> Result<Writer<'_>, Fatal> {
+    pub(crate) fn new(store: &RecordStore, author: Author) -> Result<Writer<'_>, Fatal> {
         let (range, range_revision) = read_range(store.reader())?;
-        Ok(Writer {
-            store,
-            author,
-            separates_values,
-            range,
-            range_revision,
-            batch: Vec::new(),
-            batch_bytes: 0,
-        })
+        Ok(Writer { store, author, range, range_revision, batch: Vec::new(), batch_bytes: 0 })
     }
 
     /// Copies a change from the store. Readers use it only after [`Writer::finish`].
     pub(crate) async fn add(&mut self, revision: Revision) -> Result<(), RecordStoreError> {
-        let (reader, separates_values) = (self.store.reader().clone(), self.separates_values);
+        let reader = self.store.reader().clone();
         let read = move || match reader.past_change(revision).map_err(io::Error::other)? {
-            Some(change) => encode_change(change, separates_values),
+            Some(change) => encode_change(change),
             None => Err(io::Error::other("another leader has compacted the history")),
         };
         let encoded = tokio::task::spawn_blocking(read).await.unwrap_or_else(|error| Err(error.into()));
@@ -122,8 +108,8 @@ impl Writer<'_> {
 }
 
 /// The encoded change and its large values, each with the prefix of its keys.
-fn encode_change(change: PastChange, separates_values: bool) -> io::Result<Vec<(String, Vec<u8>)>> {
-    let is_separate = |record: &Record| separates_values && record.value.len() >= LARGE_VALUE_BYTES;
+fn encode_change(change: PastChange) -> io::Result<Vec<(String, Vec<u8>)>> {
+    let is_separate = |record: &Record| record.value.len() >= LARGE_VALUE_BYTES;
 
     let mut encoded = Vec::new();
     for event in &change.events {

@@ -8,7 +8,6 @@ use appliance_agent::questions::trace_session;
 use appliance_analysis::diagnosis::{Diagnosis, Inquiry};
 use appliance_analysis::tracer::{LiveTraceScope, Question, Remark};
 use appliance_cluster::access::role::Role;
-use appliance_cluster::records::feature_level::{self, REPLICAS};
 use appliance_protocol::queries::trace::{Host, LiveTraceStatus, TraceRequest};
 use appliance_registry::error::ApiError;
 use appliance_registry::parallel;
@@ -16,7 +15,7 @@ use appliance_registry::policy_cache::prepared::CachedPolicy;
 use appliance_resources::packet::live_trace::{DURATION_MAX, FLOWS_MAX, Flow, Step};
 use appliance_resources::packet::origin::Origin;
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::{Reason, Status, parse_duration};
+use appliance_resources::{Status, parse_duration};
 use serde_json::json;
 
 use super::authors::Authors;
@@ -56,10 +55,6 @@ pub(super) async fn trace(
             pairs.len()
         );
         return Err(Status::bad_field("spec.to", message).into());
-    }
-    if feature_level::of_cluster(api.registry.reader())? < REPLICAS {
-        let reason = "some members have a version without live traces; upgrade them first";
-        return Err(ApiError::new(409, Some(Reason::Conflict), reason.to_owned()));
     }
 
     let (protocol, icmp_type) = (question.message.protocol, question.message.icmp.map(|icmp| icmp.r#type));

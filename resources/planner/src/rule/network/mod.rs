@@ -16,7 +16,7 @@ use appliance_resources::network::{
     CLOSE_FORWARDING_FIRST, HostNetwork, NoPackets, StableNames, is_pod_interface,
 };
 use appliance_resources::packet::LOOPBACK;
-use appliance_resources::protection::{BRIDGE_SERVICES, Opening, Scope};
+use appliance_resources::protection::{BRIDGE_SERVICES, Scope};
 use appliance_resources::rule::cidr::net_text;
 use appliance_resources::rule::interface;
 use appliance_resources::{Action, Kind, Message, PolicyType};
@@ -53,8 +53,6 @@ struct Host<'a> {
     network: Cow<'a, HostNetwork>,
     /// What the protection of the host covers, such as the bridges of its guests.
     scope: Option<Scope>,
-    /// The setting `interfacePrefix`.
-    prefixes: &'a str,
     /// The protocols and ports on which the host listens. Empty if they are not known.
     listening: BTreeSet<(u8, u16)>,
 }
@@ -83,8 +81,7 @@ impl<'a> NetworkCheck<'a> {
                 continue;
             };
             let scope = host.scope.clone();
-            let prefixes = if host.is_open { "" } else { &host.settings.interface_prefix };
-            check.hosts.push(Host { name: &host.name, network, scope, prefixes, listening });
+            check.hosts.push(Host { name: &host.name, network, scope, listening });
         }
         Ok(check)
     }
@@ -139,35 +136,6 @@ impl<'a> NetworkCheck<'a> {
             if let Some(host) = fleet.hosts.iter().find(|host| host.name == *name && host.is_of_protect()) {
                 forward_policies::compare(&keys, fleet, host, network, plan)?;
             }
-        }
-        Ok(())
-    }
-
-    /// Warns of the pods that pass a `deny`, because an older version has protected their host.
-    pub(super) fn unfiltered_pods(
-        &self,
-        source: &dyn Source,
-        plan: &mut ObjectPlan,
-    ) -> Result<(), PlanError> {
-        if self.ids.iter().all(|id| id.action != Action::Deny || id.forward.is_some()) {
-            return Ok(());
-        }
-
-        let older = self
-            .hosts
-            .iter()
-            .filter(|host| host.scope.as_ref().is_some_and(|scope| scope.inherits(Opening::Pods)));
-        let with_pods =
-            older.filter_map(|host| Some((host.name, host.network.prefix_in_use(host.prefixes)?)));
-        let with_pods = BTreeMap::from_iter(with_pods);
-        let Some(prefix) = with_pods.values().next() else { return Ok(()) };
-
-        if source.list(Kind::WorkloadEndpoint, "")?.is_empty() {
-            let hosts = first_names(with_pods.keys(), NAMED_MAX);
-            let message =
-                Message::from(format!("the rule does not apply to the pods at {prefix}* on {hosts} until: "));
-            let protect = command(["protect"].into_iter().chain(with_pods.into_keys()));
-            plan.warn(WarningReason::NotEnforced, message.then(protect));
         }
         Ok(())
     }

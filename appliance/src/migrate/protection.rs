@@ -19,9 +19,9 @@ use appliance_registry::registry::Registry;
 use appliance_resources::protection::{is_migrated, is_own_endpoint};
 use appliance_resources::{AnyResource, Kind};
 
-use crate::questions::Question;
-use crate::questions::ask_nodes::AskNodes;
-use crate::services::{ServicesQuestion, ServicesReply, TIME_LIMIT};
+use appliance_agent::questions::Question;
+use appliance_agent::questions::ask_nodes::AskNodes;
+use appliance_agent::services::{ServicesQuestion, ServicesReply, TIME_LIMIT};
 
 /// The pause between two rounds grows from the first value to the second. Rounds are repeated, because a host can be off, and a manifest
 /// or a host that joins can bring another old endpoint.
@@ -34,8 +34,8 @@ const UPTIME_MIN: Duration = Duration::from_secs(300);
 /// Upper limit for the hosts in one question.
 const HOSTS_MAX: usize = 32;
 
-/// Runs on every member until it is aborted; only the leader does anything.
-pub async fn run(cluster: ClusterHandle, registry: Registry) {
+/// Runs until it is aborted, and does something only while this member is the leader.
+pub(super) async fn run(cluster: &ClusterHandle, registry: &Registry) {
     let mut pause = PAUSE_MIN;
     let mut finished_at = None;
     loop {
@@ -47,7 +47,7 @@ pub async fn run(cluster: ClusterHandle, registry: Registry) {
 
         let revision = Some(registry.reader().revision());
         if revision != finished_at {
-            match migrate_all(&cluster, &registry).await {
+            match migrate_all(cluster, registry).await {
                 Ok(Round::NothingToDo) => finished_at = revision,
                 Ok(Round::Repeat) => {}
                 Err(error) => tracing::warn!("cannot migrate the protected hosts, will try again: {error}"),
