@@ -6,6 +6,7 @@ RUN_DIR := target/run
 ARCH := $(shell dpkg --print-architecture 2>/dev/null)
 # It builds the tests as the user, and then calls sudo if they need root. ONLY selects tests by a part of their name.
 SCHEDULE = python3 -B tests/schedule $@ $(ONLY)
+RELEASE := $(shell tail -n 1 tests/data/releases/commits)
 BUILD_BENCH := cargo build --release --workspace --bin appliance --bin bench --example one_element --example evaluator_speed
 
 # With fixed seeds, a commit passes or fails in the same way in each run.
@@ -124,8 +125,7 @@ demo-picture: build
 	python3 tests/demo/picture.py target/demo.txt docs/images/demo.svg
 
 bench: setup-bench
-	$(if $(filter access,$(or $(ONLY),access)),@tests/setup baseline 1cf198f1)
-	$(if $(filter device leader long-lists nat scaling,$(or $(ONLY),nat)),@tests/setup baseline 872bb7fb)
+	$(if $(filter access device leader long-lists nat scaling,$(or $(ONLY),nat)),@tests/setup baseline $(RELEASE))
 	$(if $(filter kubernetes,$(or $(ONLY),kubernetes)),@tests/setup kubernetes)
 	$(BUILD_BENCH)
 	$(ROOT) target/release/bench $(ONLY)
@@ -137,8 +137,7 @@ endif
 bench-fleet: NODES ?= 250
 bench-fleet: REPLICAS ?= 5000
 bench-fleet: setup-bench
-	@tests/setup baseline 1cf198f1
-	@tests/setup baseline 872bb7fb
+	@tests/setup baseline $(RELEASE)
 	$(if $(BASELINE),@tests/setup baseline $(BASELINE))
 	$(BUILD_BENCH)
 	$(ROOT) target/release/bench cost $(COST)

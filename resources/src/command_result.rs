@@ -1,7 +1,7 @@
 //! What a command has done, as data. For example, `allow 443/tcp` returns a [`ResultLine`] with the action `Allow`, whose subject describes
 //! the rule. A [`DifferenceLine`] is one line of a preview, such as `+ allow 443/tcp --to web1`.
 //!
-//! `Display` gives the released texts of `messages` and `difference`, which scripts read. A terminal has its own words for the same data.
+//! `Display` gives the texts of the fields `messages` and `difference` in the API and in `--json`.
 
 use std::fmt;
 
@@ -117,7 +117,7 @@ impl ResultLine {
         self
     }
 
-    /// The words that stand before the subject in a pipe. Scripts read them, so they must not change.
+    /// The words that stand before the subject in `messages`.
     pub fn label(&self) -> &'static str {
         let either = |changed, unchanged| if self.changed { changed } else { unchanged };
 

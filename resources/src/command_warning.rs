@@ -68,7 +68,7 @@ string_enum! {
 }
 
 impl CommandWarning {
-    /// Creates a warning with both forms of its text: the parts, and the plain text that older clients read.
+    /// Creates a warning with both forms of its text: the parts, and the plain text for other clients of the API.
     pub fn new(reason: WarningReason, message: impl Into<Message>) -> CommandWarning {
         let parts = message.into();
         CommandWarning { reason, message: parts.to_string(), parts, ..CommandWarning::default() }

@@ -25,7 +25,7 @@ pub const REPORTED_ADDRESSES_MAX: usize = 256;
 const LINK_LOCAL_MAX: usize = 4;
 
 /// The addresses of one host by interface: those that other hosts can see, up to [`REPORTED_ADDRESSES_MAX`], and beside them the
-/// link-local IPv6 addresses. Older versions skip the latter when they read the record.
+/// link-local IPv6 addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "BTreeMap<String, BTreeSet<IpAddr>>")]
 pub struct InterfaceAddresses(BTreeMap<String, BTreeSet<IpAddr>>);

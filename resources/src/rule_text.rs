@@ -21,7 +21,7 @@ const NETS_MAX: usize = 3;
 /// The length of the hash at the end of the name of a command's policy.
 const HASH_DIGITS: usize = 10;
 
-/// The word for all addresses. It is part of the output of earlier releases.
+/// The word for all addresses.
 pub const ANYWHERE: &str = "anywhere";
 
 /// The parts of a rule as text. A table puts them into columns, and `Display` into one line. `None` stands for no condition.

@@ -1,81 +1,52 @@
 //! Handles text that people have written: decodes files in the encodings and line ends of common editors, finds characters that only look
 //! like ASCII, and makes a text safe to print on a terminal.
 
-/// Why the bytes of a file are not text.
+/// The bytes of a file are not text in an encoding that we read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the text is not valid {encoding}; save the file as UTF-8")]
+#[error("the text is neither valid UTF-8 nor UTF-16 with a byte order mark; save the file as UTF-8")]
 pub struct EncodingError {
     /// The line of the first invalid byte, from 1.
     pub line: usize,
-    /// The encoding that the first bytes indicate.
-    pub encoding: &'static str,
 }
 
-/// Decodes UTF-8, UTF-16 or UTF-32. The result has `\n` as line end, and no byte order marks.
+/// Decodes UTF-8, or UTF-16 with a byte order mark. The result has `\n` as line end, and no byte order marks.
 ///
-/// As in YAML, the first bytes show the encoding: a byte order mark, or the zero bytes of an ASCII character.
+/// Invalid bytes in a `#` comment are accepted, because an editor with a Windows code page writes one for each accent.
 pub fn decode(bytes: &[u8]) -> Result<String, EncodingError> {
-    let text = match bytes {
-        [0, 0, 0xfe, 0xff, ..] | [0, 0, 0, _, ..] => utf32(bytes, u32::from_be_bytes),
-        [0xff, 0xfe, 0, 0, ..] | [_, 0, 0, 0, ..] => utf32(bytes, u32::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, _, ..] => utf16(bytes, u16::from_be_bytes),
-        [0xff, 0xfe, ..] | [_, 0, ..] => utf16(bytes, u16::from_le_bytes),
-        _ => utf8(bytes),
-    }?;
-    if !text.contains(['\r', '\u{feff}']) {
-        return Ok(text);
-    }
+    decode_with(bytes, ends_in_comment)
+}
+
+/// Like [`decode`], for the files of other programs. Their free text can have any encoding, and an invalid byte there becomes U+FFFD.
+pub fn decode_foreign(bytes: &[u8]) -> Result<String, EncodingError> {
+    decode_with(bytes, |_| true)
+}
+
+/// `accepts` gets the beginning of a line, and decides whether an invalid byte may follow it.
+fn decode_with(bytes: &[u8], accepts: fn(&str) -> bool) -> Result<String, EncodingError> {
+    let (text, _, is_damaged) = encoding_rs::UTF_8.decode(bytes);
     // Concatenated files have a byte order mark at the start of each part.
-    let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
-    Ok(text.replace("\n\u{feff}", "\n"))
-}
+    let text = match text.contains(['\r', '\u{feff}']) {
+        true => text.replace("\r\n", "\n").replace('\r', "\n").replace("\n\u{feff}", "\n"),
+        false => text.into_owned(),
+    };
 
-/// Decodes UTF-8. Invalid bytes in a `#` comment are accepted, because an editor with a Windows code page writes one for each accent.
-fn utf8(bytes: &[u8]) -> Result<String, EncodingError> {
-    if let Ok(text) = str::from_utf8(bytes) {
-        return Ok(text.to_owned());
+    // No text has a zero, but UTF-32 and UTF-16 without a mark seem to have many.
+    let is_invalid = |line: &str| {
+        line.contains('\0')
+            || (is_damaged && line.split_once('\u{fffd}').is_some_and(|(start, _)| !accepts(start)))
+    };
+    match text.lines().position(is_invalid) {
+        Some(index) => Err(EncodingError { line: index + 1 }),
+        None => Ok(text),
     }
-
-    for (index, line) in bytes.split(|byte| *byte == b'\n').enumerate() {
-        // The first chunk has the text before the first invalid byte. A `#` after a quote may be inside a string.
-        let Some(start) = line.utf8_chunks().next().filter(|start| !start.invalid().is_empty()) else {
-            continue;
-        };
-        let is_comment = start.valid().split_once('#').is_some_and(|(before, _)| {
-            before.is_empty() || (before.ends_with([' ', '\t']) && !before.contains(['"', '\'']))
-        });
-        if !is_comment {
-            return Err(EncodingError { line: index + 1, encoding: "UTF-8" });
-        }
-    }
-    Ok(String::from_utf8_lossy(bytes).into_owned())
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, EncodingError> {
-    let (units, rest) = bytes.as_chunks();
-    collect(char::decode_utf16(units.iter().copied().map(unit)).map(Result::ok), rest, "UTF-16")
-}
-
-fn utf32(bytes: &[u8], unit: fn([u8; 4]) -> u32) -> Result<String, EncodingError> {
-    let (units, rest) = bytes.as_chunks();
-    collect(units.iter().copied().map(unit).map(char::from_u32), rest, "UTF-32")
-}
-
-/// Joins decoded characters, among which `None` is an invalid one. `rest` has the bytes of an incomplete character at the end.
-fn collect(
-    characters: impl Iterator<Item = Option<char>>,
-    rest: &[u8],
-    encoding: &'static str,
-) -> Result<String, EncodingError> {
-    let mut text = String::new();
-    // An incomplete character at the end counts as one invalid character.
-    for character in characters.chain(rest.first().map(|_| None)) {
-        match character {
-            Some(character) => text.push(character),
-            None => return Err(EncodingError { line: text.matches('\n').count() + 1, encoding }),
-        }
-    }
-    Ok(text)
+/// Whether a `#` comment begins in this part of a line. A `#` after a quote may be inside a string.
+fn ends_in_comment(start: &str) -> bool {
+    let before = start.split_once('#').map(|(before, _)| before);
+    before.is_some_and(|before| {
+        before.is_empty() || (before.ends_with([' ', '\t']) && !before.contains(['"', '\'']))
+    })
 }
 
 /// Names the first character that a word processor or a web page has put in the place of an ASCII character, with the remedy.
@@ -110,16 +81,14 @@ mod tests {
     #[test]
     fn all_encodings_and_line_ends_give_the_same_text() {
         let text = "a: é\nb: 😀\n";
-        for (mark, end) in
-            ["", "\u{feff}"].into_iter().flat_map(|mark| ["\n", "\r\n", "\r"].map(|end| (mark, end)))
-        {
-            let saved = format!("{mark}{}", text.replace('\n', end));
-            let encodings: [Vec<u8>; 5] = [
-                saved.bytes().collect(),
-                saved.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-                saved.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-                saved.chars().map(u32::from).flat_map(u32::to_le_bytes).collect(),
-                saved.chars().map(u32::from).flat_map(u32::to_be_bytes).collect(),
+        for end in ["\n", "\r\n", "\r"] {
+            let plain = text.replace('\n', end);
+            let marked = format!("\u{feff}{plain}");
+            let encodings: [Vec<u8>; 4] = [
+                plain.bytes().collect(),
+                marked.bytes().collect(),
+                marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+                marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
             ];
             for bytes in encodings {
                 assert_eq!(decode(&bytes).as_deref(), Ok(text), "{bytes:?}");
@@ -129,10 +98,28 @@ mod tests {
     }
 
     #[test]
+    fn other_encodings_are_refused_and_never_misread() {
+        for text in ["# list\n10.0.0.1\n", "\u{feff}# list\n10.0.0.1\n"] {
+            let unmarked = text.trim_start_matches('\u{feff}');
+            let encodings: [Vec<u8>; 4] = [
+                unmarked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+                unmarked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+                text.chars().map(u32::from).flat_map(u32::to_le_bytes).collect(),
+                text.chars().map(u32::from).flat_map(u32::to_be_bytes).collect(),
+            ];
+            for bytes in encodings {
+                assert_eq!(decode(&bytes), Err(EncodingError { line: 1 }), "{bytes:?}");
+                assert_eq!(decode_foreign(&bytes), Err(EncodingError { line: 1 }), "{bytes:?}");
+            }
+        }
+    }
+
+    #[test]
     fn invalid_bytes_are_refused_with_their_line_except_in_comments() {
-        assert_eq!(decode(b"a: 1\nb: B\xfcro\n"), Err(EncodingError { line: 2, encoding: "UTF-8" }));
-        assert_eq!(decode(b"a: 'x #\xfc'\n"), Err(EncodingError { line: 1, encoding: "UTF-8" }));
-        assert_eq!(decode(b"\xff\xfea\0\n\0b"), Err(EncodingError { line: 2, encoding: "UTF-16" }));
+        assert_eq!(decode(b"a: 1\nb: B\xfcro\n"), Err(EncodingError { line: 2 }));
+        assert_eq!(decode(b"a: 'x #\xfc'\n"), Err(EncodingError { line: 1 }));
+        assert_eq!(decode(b"\xff\xfea\0\n\0b"), Err(EncodingError { line: 2 }));
         assert_eq!(decode(b"# B\xfcro\na: 1 # \xe9\n").as_deref(), Ok("# B\u{fffd}ro\na: 1 # \u{fffd}\n"));
+        assert_eq!(decode_foreign(b"title=B\xfcro\r\n").as_deref(), Ok("title=B\u{fffd}ro\n"));
     }
 }

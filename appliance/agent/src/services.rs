@@ -47,7 +47,7 @@ pub struct ServicesQuestion {
     pub ssh: bool,
     /// Whether to add the coverage and the interfaces, from which the asking member calculates the state after a change.
     pub preview: bool,
-    /// Whether to add the inventory: all listeners, together with the network of the host. Older members cannot use it.
+    /// Whether to add the inventory: all listeners, together with the network of the host.
     pub inventory: bool,
     /// The revision of the member that asks.
     pub revision: u64,
@@ -61,7 +61,6 @@ pub struct ServicesReply {
     pub problems: Vec<String>,
     pub open_interfaces: Vec<String>,
     pub ssh_ports: Vec<u16>,
-    /// Older nodes send neither this nor the following fields.
     pub state: Option<HostState>,
     pub coverage: Option<Coverage>,
     pub interfaces: Interfaces,
@@ -156,8 +155,8 @@ pub fn inventory_in(network: HostNetwork, dns: &Names) -> io::Result<Inventory> 
     Ok(inventory.bounded())
 }
 
-/// The gaps in the protection as text, in the form that older versions expect. The gaps of interfaces and of IPv6 are left out, because
-/// those versions add them themselves.
+/// The gaps in the protection as text, for `problems`. The gaps of interfaces and of IPv6 are left out, because they have fields of
+/// their own.
 pub fn problems(state: &HostState) -> Vec<String> {
     let gaps = state.gaps.iter().filter(|gap| !matches!(gap.kind, GapKind::Interface | GapKind::Ipv6));
     gaps.take(PROBLEMS_MAX).map(|gap| gap.message.clone()).collect()

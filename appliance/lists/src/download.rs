@@ -94,6 +94,7 @@ async fn follow_redirects(url: &str, tls: &Arc<ClientConfig>) -> Result<Vec<u8>,
             }
             (status, Some(location)) if status.is_redirection() => {
                 location::resolve(&target.url, location.as_bytes())
+                    .ok_or_else(|| Refused("a redirect has no valid URL".to_owned()))?
             }
             _ => return Err(failure(&response)),
         };

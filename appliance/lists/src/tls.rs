@@ -2,7 +2,6 @@
 //! operating system, at the time of the cluster, because the clock of the host may not be set.
 
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,16 +10,7 @@ use appliance_resources::expiry::{EARLIEST, Time};
 use rustls::crypto::ring::default_provider;
 use rustls::time_provider::TimeProvider;
 use rustls::{CertificateError, ClientConfig, Error, RootCertStore};
-use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, UnixTime};
-
-/// The files in which Debian, Red Hat, SUSE and Alpine keep the trusted certificate authorities.
-const BUNDLES: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
+use rustls_pki_types::UnixTime;
 
 /// The settings for a download. Certificates must be valid at `now`, which a host without a clock takes from the latest write to the store.
 pub(crate) fn config(now: Time) -> Result<Arc<ClientConfig>, String> {
@@ -45,19 +35,16 @@ pub(crate) fn explain(error: &io::Error) -> String {
     }
 }
 
-/// Reads the trusted authorities from the file in `SSL_CERT_FILE`, or else from the first of `BUNDLES` that exists.
+/// Reads the trusted authorities from `SSL_CERT_FILE` and `SSL_CERT_DIR`, or else from the operating system.
 fn authorities() -> Result<RootCertStore, String> {
-    let chosen = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
-    let path = chosen.or_else(|| BUNDLES.iter().map(PathBuf::from).find(|path| path.exists()));
-    let path =
-        path.ok_or("the host has no certificate authorities; install ca-certificates, or set SSL_CERT_FILE")?;
-    let pem = std::fs::read(&path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    let found = rustls_native_certs::load_native_certs();
     let mut authorities = RootCertStore::empty();
-    authorities.add_parsable_certificates(CertificateDer::pem_slice_iter(&pem).map_while(Result::ok));
-    if authorities.is_empty() {
-        return Err(format!("{} has no certificate in the format PEM", path.display()));
+    authorities.add_parsable_certificates(found.certs);
+    match found.errors.first() {
+        _ if !authorities.is_empty() => Ok(authorities),
+        Some(error) => Err(format!("cannot read the certificate authorities: {error}")),
+        None => Err("the host has no certificate authorities; install ca-certificates, or set SSL_CERT_FILE to a PEM file".into()),
     }
-    Ok(authorities)
 }
 
 #[derive(Debug)]

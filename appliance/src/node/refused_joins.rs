@@ -3,6 +3,7 @@
 //! Such a node exits, and systemd starts it again after two seconds. On a metered link, these attempts would cost 200 MB a day. So under
 //! systemd, the node waits before it exits. It still tries at once after each start, so a restart by hand is not delayed.
 
+use sd_notify::NotifyState;
 use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::Path;
@@ -36,7 +37,7 @@ pub(super) async fn pause(config: &Config, refusal: &str) {
     let pause = pause_after(count(&config.run_dir, settings.finish()));
     if !pause.is_zero() {
         tracing::error!("{refusal}; the next attempt follows in {} s", pause.as_secs());
-        systemd::notify(&format!("STATUS={refusal}"));
+        systemd::notify(NotifyState::Status(refusal));
         tokio::time::sleep(pause).await;
     }
 }

@@ -23,6 +23,7 @@ use appliance_server::listen::unix_listener::SocketListener;
 use appliance_server::load::Load;
 use appliance_server::metrics::Metrics;
 use appliance_server::metrics::gauges::NodeGauges;
+use sd_notify::NotifyState;
 use tokio_util::sync::CancellationToken;
 
 use crate::node::signals::Signals;
@@ -76,7 +77,7 @@ impl RunningNode {
             return result;
         }
 
-        systemd::notify(systemd::STOPPING);
+        systemd::notify(NotifyState::Stopping);
         let is_requested = matches!(result, Ok(Ending::Stop));
         tokio::select! {
             () = self.stop(is_requested) => result,

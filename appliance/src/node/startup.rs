@@ -45,6 +45,7 @@ use appliance_registry::registry::Registry;
 use appliance_resources::{AnyResource, Kind};
 use appliance_server::listen::unavailable::UnavailableResponder;
 use appliance_storage::Reader;
+use sd_notify::NotifyState;
 use time::OffsetDateTime;
 use tokio::sync::watch;
 
@@ -241,7 +242,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         config.join_settings(addresses),
         objects,
     );
-    systemd::notify(systemd::READY);
+    systemd::notify(NotifyState::Ready);
     tracing::info!(
         "node {} serves on {listening}, {:.0?} after its start",
         identity.node_name,

@@ -224,8 +224,8 @@ fn read_file(path: &Path, read: ReadFile) -> Result<Vec<u8>, String> {
 
 /// Reads a certificate, a key or a token, and converts it to UTF-8 from the encoding in which it was saved.
 fn read_text_file(path: &Path, read: ReadFile) -> Result<Vec<u8>, String> {
-    let bytes = read_file(path, read)?;
-    Ok(text::decode(&bytes).map_or(bytes, String::into_bytes))
+    let text = text::decode_foreign(&read_file(path, read)?);
+    text.map(String::into_bytes).map_err(|error| format!("{}: {error}", path.display()))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What `ca status` says about the certificate authority and its rotation, both in a pipe and on a terminal.
+//! What `ca status` says about the certificate authority and its rotation.
 
 use appliance_protocol::ca::{CaCertificate, CaStatus};
 use appliance_resources::Message;

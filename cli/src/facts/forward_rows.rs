@@ -57,8 +57,7 @@ pub(super) fn is_whole_address(listed: &RuleExposure) -> bool {
     listed.rule.protocol.is_none()
 }
 
-/// Whether the forward of this rule translates some connections of a row. An older node does not name the target, so then any target
-/// matches.
+/// Whether the forward of this rule translates some connections of a row.
 fn translates_in(listed: &RuleExposure, row: &AccessRow) -> bool {
     let is_target = |found: Translation| {
         let Some(target) = listed.forwards_to else { return true };

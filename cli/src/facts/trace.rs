@@ -1,4 +1,4 @@
-//! The texts of `trace` and `trace --live` that a pipe and a terminal both show.
+//! The texts of `trace` and `trace --live` that the short and the wide form share.
 //!
 //! If the verdict depends on the way of the packet, the node responds with *choices*: more precise questions, each with its verdict.
 

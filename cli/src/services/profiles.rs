@@ -89,9 +89,7 @@ pub(super) fn read_text(path: &Path) -> Result<String, String> {
         return Err(format!("it has more than {FILE_BYTES_MAX} bytes"));
     }
 
-    // A description can be in any encoding.
-    let text = text::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned());
-    Ok(text.replace("\r\n", "\n").replace('\r', "\n").replace(['\u{feff}', '\u{1a}'], ""))
+    Ok(text::decode_foreign(&bytes).map_err(|error| error.to_string())?.replace(['\u{feff}', '\u{1a}'], ""))
 }
 
 /// Parses one port or range of a profile. Only numbers are accepted, so that a word such as `any` cannot open more.

@@ -195,10 +195,11 @@ async fn receive_hello(
         return Err(HandshakeError::RejectedByPeer(Rejection::read(&first.body)));
     }
 
-    let oldest = PROTOCOL_OLDEST;
-    let hello = Hello::read(&first, oldest).map_err(|error| match error {
+    let hello = Hello::read(&first).map_err(|error| match error {
         HelloError::NotHello => HandshakeError::NotPeer,
-        HelloError::Protocol => HandshakeError::Rejected(Rejection::Protocol { oldest, newest: PROTOCOL }),
+        HelloError::Protocol => {
+            HandshakeError::Rejected(Rejection::Protocol { oldest: PROTOCOL_OLDEST, newest: PROTOCOL })
+        }
     })?;
 
     let removed = shared.removed.borrow().clone();
@@ -214,7 +215,7 @@ async fn receive_hello(
     shared.received_hello(&peer, hello.clone(), address).map_err(HandshakeError::Rejected)?;
     let replaced = lock(&shared.accepted).add(hello.from, hello.purpose).map_err(HandshakeError::Rejected)?;
 
-    shared.hello(hello.from, hello.purpose).write(oldest, connection.writer.out());
+    shared.hello(hello.from, hello.purpose).write(connection.writer.out());
     connection.writer.flush().await?;
     if !peer.is_connected() {
         peer.peer_connected.notify_one();

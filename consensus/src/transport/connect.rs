@@ -31,7 +31,6 @@ use super::{
     },
 };
 use crate::panics::lock;
-use crate::transport::wire::hello::PROTOCOL_OLDEST;
 
 /// Time limit for the entry. A proxy adds round trips, and a load balancer may try a lost member first.
 const ENTRY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -276,15 +275,15 @@ async fn exchange_hellos(
     own: Hello,
     address: &str,
 ) -> Result<u64, HandshakeError> {
-    let (member, oldest) = (peer.member, PROTOCOL_OLDEST);
-    own.write(oldest, connection.writer.out());
+    let member = peer.member;
+    own.write(connection.writer.out());
     connection.writer.flush().await?;
 
     let answer = connection.reader.frame(HELLO_BYTES_MAX).await?;
     if answer.kind == Kind::Rejection {
         return Err(HandshakeError::RejectedByPeer(Rejection::read(&answer.body)));
     }
-    let hello = Hello::read(&answer, oldest).map_err(|_| HandshakeError::NotPeer)?;
+    let hello = Hello::read(&answer).map_err(|_| HandshakeError::NotPeer)?;
     let is_expected =
         hello.from == member && hello.to == shared.options.member && hello.cluster == shared.options.cluster;
     if !is_expected {

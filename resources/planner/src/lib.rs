@@ -42,7 +42,7 @@
 //! 2. Parse the fields in `request/fields.rs`, and plan the command in a file of its own. Add its line to `as_command.rs`.
 //! 3. Add its flags to `cli/src/args/firewall.rs`. A file in `cli/src/commands/firewall` copies them into the request.
 //! 4. If the plan needs facts that are not in the store, add a [`request::Need`]. The compiler reports each place that must answer it.
-//! 5. Add a `ResultAction` to `resources/src/command_result.rs`. The compiler asks for its words in a pipe and on a terminal.
+//! 5. Add a `ResultAction` to `resources/src/command_result.rs`. The compiler asks for its words in the API and in the view.
 //! 6. Check `appliance/registry/src/write/command.rs`, which has special cases for `protect`, `unprotect`, `sync` and `refresh`.
 //! 7. Add cases to `testdata`, and an action with its model to `tests/commands`.
 //!

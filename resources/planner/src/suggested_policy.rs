@@ -127,7 +127,7 @@ fn selected_endpoints(source: &dyn Source, suggested: &PolicySpec) -> Result<Vec
     let mut endpoints = source.list(Kind::HostEndpoint, "")?;
     endpoints.retain(|endpoint| selector.matches(&endpoint.meta().labels));
 
-    // An older node does not know this observation, and the host would lose all of its outgoing connections.
+    // Without outgoing rules, such a host would lose all of its outgoing connections.
     let closes_outgoing = endpoints.iter().any(|endpoint| observes_outgoing(&endpoint.meta().labels));
     if closes_outgoing && !suggested.types.contains(&PolicyType::Egress) {
         let why = "nothing was changed, because the node has suggested no outgoing rules; add --out";

@@ -38,7 +38,7 @@ pub struct TokenRequest {
     pub role: Option<String>,
     /// A note of the administrator.
     pub description: String,
-    /// Whether the hosts are restricted. Older nodes refuse this field and the next ones.
+    /// Whether the hosts are restricted.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub restricted: bool,
     /// The only node name that can join.

@@ -16,7 +16,7 @@ use crate::request::{Administration, Encoded, Request, Returning, Write, post};
 pub struct Done {
     /// What has happened, for the operator.
     pub message: String,
-    /// The same text, with its commands as separate parts. Older nodes do not send it.
+    /// The same text, with its commands as separate parts.
     pub parts: Message,
 }
 
@@ -60,9 +60,9 @@ pub struct ResumePreview {
     /// The names of the hosts that keep their last rules, one in each line.
     #[serde(rename = "message")]
     hosts: String,
-    /// What the rules of the cluster would open, by host. Hosts with 0.5.0 do not report that.
+    /// What the rules of the cluster would open, by host.
     pub opens: BTreeMap<String, String>,
-    /// Whether the node knows [`Resume::only`]. Version 0.6.0 refuses it.
+    /// Always true. Without it, the last release does not send [`Resume::only`].
     pub can_select: bool,
     /// What the lost rules allowed, for each host that follows the cluster without them. The command ends these reports too.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -305,7 +305,7 @@ pub struct LevelRaised {
 pub struct Recovery {
     /// The id of the cluster. It protects against a request to the wrong host.
     pub cluster: String,
-    /// Recover although enough voters for a quorum respond. Older nodes do not know this field.
+    /// Recover although enough voters for a quorum respond.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
 }
@@ -333,10 +333,10 @@ pub struct Switch {
     pub proxy: Option<String>,
     /// Join although the objects of this node are lost.
     pub discard: bool,
-    /// Bring the objects of this node along. Older nodes do not know this field.
+    /// Bring the objects of this node along.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keep_rules: bool,
-    /// Only return the summary. Older nodes do not know this field.
+    /// Only return the summary.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
 }

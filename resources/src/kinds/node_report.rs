@@ -59,7 +59,7 @@ object! {
         /// The state of the enforcement: Enforcing, WaitingForSync (the last rules stay in force until the host has received all
         /// data), Failed (the kernel refused the last change), Disabled or Disarmed.
         "state" => state: EnforcementState,
-        /// How well the host is protected now. Older nodes do not report it.
+        /// How well the host is protected now.
         "hostState" => host_state: Option<HostState>,
         /// When the leader received this report. A host reports only changes.
         "reported" => reported: Option<String>,

@@ -1,7 +1,7 @@
 //! Why a request was refused, as data. A `Status` carries a [`Failure`] beside the texts of Kubernetes, so that `ctl` can react to a cause
 //! such as `TrialRequired` without parsing a sentence.
 //!
-//! These facts are not among the `causes` of the status, because `kubectl` and older versions of `ctl` show each cause as an invalid field.
+//! These facts are not among the `causes` of the status, because `kubectl` shows each cause as an invalid field.
 
 use crate::message::Message;
 use crate::schema::{object, string_enum};

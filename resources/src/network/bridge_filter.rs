@@ -66,7 +66,7 @@ impl HostNetwork {
         self.bridges_by_family().filter(move |(name, _)| admits(name))
     }
 
-    /// Each bridge once for each IP version. The result is empty for an older node, which does not report whether its bridges are filtered.
+    /// Each bridge once for each IP version.
     pub fn bridges_by_family(&self) -> impl Iterator<Item = (&str, Family)> {
         let bridges = self.interfaces.iter().filter(|(_, interface)| interface.bridge_filter.is_some());
 
@@ -94,7 +94,7 @@ impl HostNetwork {
         }
     }
 
-    /// Whether the packets within this bridge meet the rules. `None` for another interface, and if an older node has not said so.
+    /// Whether the packets within this bridge meet the rules. `None` for another interface.
     pub fn filters_bridge(&self, name: &str, family: Family) -> Option<bool> {
         let filter = self.interfaces.get(name)?.bridge_filter?;
 

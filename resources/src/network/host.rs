@@ -62,7 +62,7 @@ pub struct HostNetwork {
     /// The programs that drop forwarded packets which are not for their own guests: Docker and libvirt.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub forward_filters: BTreeSet<String>,
-    /// The chains of other tables whose policy drops forwarded packets. An older node reports only `forward_filters`.
+    /// The chains of other tables whose policy drops forwarded packets.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub forward_policies: Vec<ForwardPolicy>,
     /// The networks of all pods of a Kubernetes cluster, if the rules of kube-proxy or of the pod network name them.
@@ -98,7 +98,7 @@ pub struct Interface {
     /// For a bridge without a well-known name: what the host has found behind it (`bridges.rs`).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub found: Option<FoundBridge>,
-    /// For a bridge: whether the packets between its ports meet the rules. An older node does not tell.
+    /// For a bridge: whether the packets between its ports meet the rules.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bridge_filter: Option<BridgeFilter>,
 }
@@ -136,7 +136,7 @@ impl Interface {
 }
 
 impl HostNetwork {
-    /// Whether the host has reported its interfaces. Older nodes, and nodes that must not report addresses, report only their DNAT rules.
+    /// Whether the host has reported its interfaces. A node that must not report addresses reports only its DNAT rules.
     pub fn is_described(&self) -> bool {
         !self.interfaces.is_empty()
     }

@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ipnet::IpNet;
-use serde::{Deserialize, Serialize};
 
 use super::host::HostNetwork;
 use crate::is_visible_to_others;
@@ -18,8 +17,7 @@ use crate::rule::interface::matches;
 pub(super) const DOCKER_BRIDGES: &str = "br-*";
 
 /// The interfaces of some hosts that `br-*` matches.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct StableNames {
     /// The networks of each bridge with a generated name.
     generated: BTreeMap<String, BTreeSet<IpNet>>,
@@ -52,11 +50,6 @@ impl StableNames {
             }
         }
         names
-    }
-
-    /// Whether no name needs a replacement.
-    pub fn is_empty(&self) -> bool {
-        self.generated.is_empty()
     }
 
     /// Replaces the generated names among these interfaces by `br-*`. The result can have two ends, each of which needs a rule of its own.

@@ -58,7 +58,6 @@ fn packet_is_routed_after_its_translation() {
     assert_eq!(way("10.0.0.255", 53).0, Path::In { from: "lan".into() });
 }
 
-/// Older nodes report the same conditions, so the reader of the kernel cannot combine them.
 #[test]
 fn published_ports_meet_all_conditions_of_their_rule() {
     let rule = json!({

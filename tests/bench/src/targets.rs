@@ -2,8 +2,16 @@
 
 use std::time::Instant;
 
-/// The optimised binary of 0.6.0 among the tools of the tests. `make bench` builds it for the targets that compare with that release.
-pub const RELEASE_0_6: &str = "baselines/872bb7fb/appliance";
+use std::path::PathBuf;
+
+use appliance_tests::prerequisites;
+
+/// The optimised binary of the newest release. `make bench` builds it for the targets that compare with it.
+#[must_use]
+pub fn release() -> PathBuf {
+    let commit = prerequisites::releases().pop().unwrap_or_default();
+    prerequisites::tool(&format!("baselines/{commit}/appliance"))
+}
 
 /// The number of values for each median.
 const ROUNDS: usize = 21;

@@ -52,8 +52,8 @@ const READS: &[(&[&str], &[&str])] = &[
     (&["get"], &["kind", "metadata.name", "spec", "items[].metadata.name", "items[].spec"]),
 ];
 
-/// The fields of each command that changes something, from docs/yaml/api.md.
-const WRITES: &[&str] = &["changed", "difference", "warnings[].reason"];
+/// The fields of each command that changes something, from docs/yaml/api.md and docs/everyday/impact.md.
+const WRITES: &[&str] = &["changed", "difference", "warnings[].reason", "impact.rules"];
 
 /// The documented fields in the output of a command, by their paths. A command that is not asked for JSON has none.
 pub(super) fn fields(command: &str, output: &str) -> Value {

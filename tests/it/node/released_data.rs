@@ -15,7 +15,7 @@ use appliance_tests::ctl::{CommandOutput, run};
 use appliance_tests::enforcement::OPEN;
 use appliance_tests::eventually::eventually_true;
 use appliance_tests::netns::Host;
-use appliance_tests::node::assert_start_fails;
+use appliance_tests::node::{Node, assert_start_fails};
 use appliance_tests::packets::{self, Listeners};
 use appliance_tests::prerequisites::{appliance, releases};
 use appliance_tests::rng::seed;
@@ -64,6 +64,40 @@ fn data_directories_and_kubeconfigs_of_each_release_work() {
             assert_not_repaired(&node.data_dir());
             assert_eq!(node.object("globalnetworkset", "scanners"), changed);
         }
+    }
+}
+
+#[test]
+fn migration_continues_after_a_crash_before_each_step() {
+    let mut release = Release::unpack(releases()[0]);
+    for number in 0..MEMBERS {
+        let data_dir = release.cluster.nodes[number].data_dir();
+        fs::rename(release.file(&name(number)), data_dir).expect("move the data directory");
+    }
+
+    for step in ["history", "reports", "cluster-information"] {
+        let nodes = &mut release.cluster.nodes;
+        for node in nodes.iter_mut() {
+            node.set_environment("APPLIANCE_FAULT", &format!("crash-before:{step}"));
+            node.spawn();
+        }
+        eventually_true(&format!("the leader to crash before {step}"), || nodes.iter_mut().any(Node::has_ended));
+        for node in nodes.iter_mut() {
+            node.kill();
+            node.unset_environment("APPLIANCE_FAULT");
+        }
+    }
+
+    release.cluster.nodes.iter_mut().for_each(Node::spawn);
+    release.cluster.wait_healthy();
+    let cluster_type = || release.get(0, &["clusterinformation", "default"])["spec"]["clusterType"].clone();
+    eventually_true("the last step", || cluster_type() == "appliance,kdd");
+    for number in 0..MEMBERS {
+        release.assert_objects(number);
+        release.assert_history(number);
+        release.cluster.nodes[number].wait_enforced();
+        release.assert_policy_in_force(number);
+        assert_not_repaired(&release.cluster.nodes[number].data_dir());
     }
 }
 

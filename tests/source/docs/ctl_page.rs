@@ -14,7 +14,7 @@ These commands manage the rules and the cluster. Each also works after `applianc
 
 On a host with a node, run it as root. It needs no credentials there. From another machine, use `--kubeconfig FILE`.
 
-The exit status is 0 if everything was done, otherwise 1. `diff` and `trace` answer a question, and have 2 for errors.
+For scripts, [another page](json.md) lists the JSON of each command, and the exit statuses.
 ";
 
 /// The whole page.

@@ -12,9 +12,7 @@ A request beyond a limit is refused before it changes anything, and so is its dr
 Objects that an older version has stored beyond a limit can still be read, replaced and deleted.
 
 The size of an object is that of its compact JSON, with defaults and metadata; 4 MiB are about 220,000 IPv4 networks. Server-side apply
-stores each network once more for each manager. Until all members have
-feature level 7, a write can have 1.5 MiB: after compression in a transaction, and otherwise before. Until they have level 10, it can have
-16 MiB, and 5 MiB after compression.
+stores each network once more for each manager.
 
 One rule with all of its limits at once needs less than 400 MB for the node and nft. Each port of a command is a rule of its own, so a command
 with thousands of ports, or with many ports for thousands of clients, can need more. Ranges and lists avoid that.

@@ -29,7 +29,8 @@ fn reference_pages_are_current() {
     pages.extend(kinds.map(|kind| (path(&kind.singular()), kind_page::page(*kind))));
 
     let existing = markdown_files(Path::new(FOLDER));
-    let unknown: Vec<_> = existing.iter().filter(|path| !pages.contains_key(*path)).collect();
+    // The page of the JSON needs running nodes, so `tests/it/docs/json_page` generates it.
+let unknown: Vec<_> = existing.iter().filter(|file| !pages.contains_key(*file) && **file != path("json")).collect();
     assert!(unknown.is_empty(), "no kind has these pages, delete them: {unknown:#?}");
 
     for (path, text) in pages {

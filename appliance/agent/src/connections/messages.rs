@@ -22,7 +22,7 @@ pub struct Search {
     pub revision: u64,
     pub purpose: Purpose,
     pub operator: Operator,
-    /// Only these nodes answer. Older nodes ignore this.
+    /// Only these nodes answer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nodes: Option<BTreeSet<String>>,
 }
@@ -41,7 +41,7 @@ pub struct Operator {
     pub name: String,
     /// The client and the server of the SSH session in which `ctl` runs.
     pub session: Option<(SocketAddr, SocketAddr)>,
-    /// The other candidates, if `ctl` cannot name its session. Older nodes ignore them.
+    /// The other candidates, if `ctl` cannot name its session.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_sessions: Vec<(SocketAddr, SocketAddr)>,
     /// The address from which the request came, if that is another machine.
@@ -61,7 +61,7 @@ pub struct Found {
     /// Why the node may have missed some connections.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
-    /// The flows of the denied connections, for a plan. Older nodes send none.
+    /// The flows of the denied connections, for a plan.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub flows: Vec<OpenFlow>,
     /// Whether `flows` is complete.

@@ -118,7 +118,7 @@ pub enum TrafficSubject {
     StoppedWorking {
         created: u64,
         limit: usize,
-        /// Whether to add the connected clients that could not connect again. Version 0.6.0 ignores this field.
+        /// Whether to add the connected clients that could not connect again.
         #[serde(default)]
         connected: bool,
     },

@@ -391,7 +391,7 @@ fn received_keys(response: &JoinResponse, node_key: String, admin_key: String) -
         bundle: split_bundle(&response.ca_bundle),
         node: Pem { certificate: response.certificate.clone(), key: node_key },
         api: response.api_certificate.clone(),
-        // A restricted host gets none, and members of older versions do not issue it.
+        // A restricted host gets none.
         admin: response.admin_certificate.clone().map(|certificate| Pem { certificate, key: admin_key }),
     }
 }

@@ -21,7 +21,7 @@ use crate::records::MemberId;
 /// Time limit for the check. A slower node begins as a replica, and the leader adds it to the Raft group when it can connect.
 const TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// How long the node waits for the port of the member. An older member sends none.
+/// How long the node waits for the port of the member.
 const PORT_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The member's side: whether the node answers at one of its peer addresses. With `own_port`, the node answers only if it can connect to

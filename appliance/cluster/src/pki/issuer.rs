@@ -35,7 +35,7 @@ pub enum IssuerError {
 pub(crate) struct NodeRequests<'a> {
     /// For the node's certificate.
     pub(crate) node: &'a str,
-    /// For the certificate in its `admin.kubeconfig`. Nodes of older versions issue that one themselves.
+    /// For the certificate in its `admin.kubeconfig`.
     pub(crate) admin: Option<&'a str>,
 }
 

@@ -1,7 +1,7 @@
 //! The records of the addresses that hosts report for their interfaces.
 //!
 //! Each host has one record, by node name, so that it stays when the host gets another member id. [`crate::members::membership`] deletes
-//! it together with the member. Members of older versions ignore these records.
+//! it together with the member.
 
 use appliance_resources::{InterfaceAddresses, ReportedAddresses};
 use appliance_storage::{Fatal, Key, Reader};

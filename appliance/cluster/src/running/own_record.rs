@@ -173,7 +173,6 @@ fn describe(
     let mut unused_ports = BTreeSet::from([addresses.api_port, addresses.peer_port]);
     unused_ports.retain(|port| !cluster.restricted && !cluster.always_open.borrow().inbound.contains(port));
     MemberRecord {
-        // An older member would drop this field from the record of a restricted host, which has no ports anyway.
         unused_ports,
         disk_low: disk.is_some_and(|disk| disk.is_low(record.disk_low)),
         peer: addresses.peer().borrow().clone(),

@@ -72,7 +72,6 @@ pub struct HostStatus {
     /// The same texts, with their commands as separate parts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub alarm_parts: Vec<Message>,
-    /// Older nodes do not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_state: Option<HostState>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

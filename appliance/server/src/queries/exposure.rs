@@ -12,7 +12,6 @@ use appliance_analysis::access::{AccessTable, Ports, Unknown};
 use appliance_analysis::diagnosis::{UnmetNeeds, host_remarks};
 use appliance_analysis::evaluator::Changes;
 use appliance_analysis::exposure::{Detail, Exposure, HostExposure, Inventory};
-use appliance_analysis::kubernetes::KubernetesAdvice;
 use appliance_analysis::tracer::PreparedPolicy;
 use appliance_cluster::data_dir::{left_open, taken_ports};
 use appliance_cluster::peers::entry::Entry;
@@ -27,7 +26,6 @@ use appliance_registry::expanded_change::ExpandedChange;
 use appliance_registry::parallel::off_runtime;
 use appliance_registry::policy_cache::changes;
 use appliance_registry::{expired_protection, local_rules, open_trial, spared};
-use appliance_resources::compact::CollectMap;
 use appliance_resources::host::drop_problem::with_predicted;
 use appliance_resources::host::sites::Visibility;
 use appliance_resources::host::state::{GapKind, HostState, Protection};
@@ -153,7 +151,7 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
             time_for_tables: Cell::new(TABLES_TIME_MAX),
             may_continue,
         };
-        let kubernetes_advice = kubernetes_advice(&policy, &replies);
+
         if is_full {
             policy.describe_first(&mut hosts, &mut replies);
         } else {
@@ -173,7 +171,6 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
             never_blocked: spared::never_blocked(registry.reader())?.all().iter().map(net_text).collect(),
             lists,
             trial,
-            kubernetes_advice,
         })
     });
     let mut status = status.await??;
@@ -193,24 +190,6 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
         off_runtime(|| blocks::add_origins(api, &mut status.blocks))?;
     }
     queries::created(ExposureRequest::KIND, &status)
-}
-
-/// The commands that keep a Kubernetes cluster working after the previewed change. They are normally part of the plan, but a script gets no
-/// plan.
-fn kubernetes_advice(policy: &Policy<'_>, replies: &BTreeMap<String, ServicesReply>) -> Vec<Message> {
-    if policy.preview.is_empty() {
-        return Vec::new();
-    }
-
-    let inventories =
-        replies.iter().filter_map(|(host, reply)| Some((host.clone(), reply.inventory.clone()?.bounded())));
-    let advice = KubernetesAdvice::new(
-        policy.before_preview,
-        policy.changed,
-        &inventories.collect_map(),
-        policy.may_continue,
-    );
-    advice.map(|advice| advice.messages).unwrap_or_default()
 }
 
 /// The alarms of this node that concern the protection of its host.

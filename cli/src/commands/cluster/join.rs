@@ -161,7 +161,8 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
         );
     }
     if is_new_member {
-        report_effect(env, &client, name, before.as_ref(), untried.is_complete).await;
+        let has_shown_plan = untried.is_complete && !env.console.is_json();
+        report_effect(env, &client, name, before.as_ref(), has_shown_plan).await;
     }
     Ok(ExitStatus::Success)
 }

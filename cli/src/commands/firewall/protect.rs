@@ -134,8 +134,7 @@ pub(super) async fn show_preview(
     planned: &CommandStatus,
 ) -> Result<(), CommandError> {
     let prints_objects = change.objects().is_some();
-    let ExposureStatus { hosts, kubernetes_advice, .. } =
-        after_change(&command.client, hosts, planned).await?;
+    let ExposureStatus { hosts, .. } = after_change(&command.client, hosts, planned).await?;
     let plan = command.plan(env, change.is_wide()).await;
     let asks = planned.changed == Some(true) && !has_agreed && !change.is_dry_run();
     if asks {
@@ -168,9 +167,9 @@ pub(super) async fn show_preview(
     {
         env.console.warn(&warning);
     }
-    // The plan has this advice too, but a program that reads `--json` may show only the warnings.
-    if plan.is_none() || env.console.is_json() {
-        kubernetes_advice.iter().for_each(|advice| env.console.warn(advice));
+    // A program that reads `--json` may show only the warnings, so they repeat the advice of the plan.
+    if let Some(shown) = plan.filter(|_| env.console.is_json()) {
+        shown.plan.advice.values().flatten().for_each(|advice| env.console.warn(advice));
     }
 
     if !asks {

@@ -149,7 +149,7 @@ async fn address_that_changes_during_the_handshake_is_announced() {
 
     let (mut connection, first) = hostile::receive_hello(&listener, &tls).await;
     advertise.send_replace(vec![one.address.to_string()]);
-    hostile::hello(2, 1, first.purpose).write(1, connection.writer.out());
+    hostile::hello(2, 1, first.purpose).write(connection.writer.out());
     connection.writer.flush().await.unwrap();
 
     // Without keepalives, the member would soon connect again for that reason.

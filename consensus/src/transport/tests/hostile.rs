@@ -57,7 +57,7 @@ pub(super) async fn connect_with(
 
 /// Sends a hello, and returns the answer.
 pub(super) async fn greet(connection: &mut Connection, hello: &Hello) -> frame::Frame {
-    hello.write(1, connection.writer.out());
+    hello.write(connection.writer.out());
     connection.writer.flush().await.unwrap();
     connection.reader.frame(FRAME_BYTES_MAX).await.unwrap()
 }
@@ -65,7 +65,7 @@ pub(super) async fn greet(connection: &mut Connection, hello: &Hello) -> frame::
 /// Accepts one connection and answers its hello.
 pub(super) async fn accept(listener: &TcpListener, tls: &PeerTls, member: u64) -> Connection {
     let (mut connection, received) = receive_hello(listener, tls).await;
-    hello(member, received.from, received.purpose).write(1, connection.writer.out());
+    hello(member, received.from, received.purpose).write(connection.writer.out());
     connection.writer.flush().await.unwrap();
     connection
 }
@@ -75,7 +75,7 @@ pub(super) async fn receive_hello(listener: &TcpListener, tls: &PeerTls) -> (Con
     let (stream, _) = listener.accept().await.unwrap();
     let stream = TlsAcceptor::from(tls.server.clone()).accept(stream).await.unwrap();
     let mut connection = Connection::new(TlsStream::from(stream));
-    let received = Hello::read(&connection.reader.frame(FRAME_BYTES_MAX).await.unwrap(), 1).unwrap();
+    let received = Hello::read(&connection.reader.frame(FRAME_BYTES_MAX).await.unwrap()).unwrap();
     (connection, received)
 }
 

@@ -135,7 +135,7 @@ async fn unsupported_protocol_version_is_rejected_with_the_supported_ones() {
     connection.writer.flush().await.unwrap();
     let answer = connection.reader.frame(FRAME_BYTES_MAX).await.unwrap();
     assert_eq!(answer.kind, Kind::Rejection);
-    assert_eq!(Rejection::read(&answer.body), Rejection::Protocol { oldest: 1, newest: 6 });
+    assert_eq!(Rejection::read(&answer.body), Rejection::Protocol { oldest: 6, newest: 6 });
 }
 
 #[tokio::test]

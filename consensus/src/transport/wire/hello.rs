@@ -106,9 +106,9 @@ pub(crate) enum HelloError {
 }
 
 impl Hello {
-    /// Appends the hello as a frame. A peer that does not support the `oldest` protocol version rejects it.
-    pub(crate) fn write(&self, oldest: u32, out: &mut Vec<u8>) {
-        self.write_as(PROTOCOL, oldest, out);
+    /// Appends the hello as a frame.
+    pub(crate) fn write(&self, out: &mut Vec<u8>) {
+        self.write_as(PROTOCOL, PROTOCOL_OLDEST, out);
     }
 
     fn write_as(&self, protocol: u32, oldest: u32, out: &mut Vec<u8>) {
@@ -118,9 +118,8 @@ impl Hello {
         frame::write_body(out, Kind::Hello, &body);
     }
 
-    /// Decodes a hello. The sender must support the `oldest` protocol version. Addresses that are invalid or too many are
-    /// left out.
-    pub(crate) fn read(frame: &Frame, oldest: u32) -> Result<Hello, HelloError> {
+    /// Decodes a hello. Addresses that are invalid or too many are left out.
+    pub(crate) fn read(frame: &Frame) -> Result<Hello, HelloError> {
         let not_hello = |_| HelloError::NotHello;
         let (prelude, length): (Prelude, usize) =
             bincode::decode_from_slice(&frame.body, BINCODE).map_err(not_hello)?;
@@ -129,7 +128,7 @@ impl Hello {
         }
 
         let newest_of_both = prelude.protocol.min(PROTOCOL);
-        let required = prelude.oldest.max(oldest);
+        let required = prelude.oldest.max(PROTOCOL_OLDEST);
         if newest_of_both < required {
             return Err(HelloError::Protocol);
         }
@@ -229,27 +228,25 @@ mod tests {
     #[test]
     fn hello_is_decoded_as_it_was_encoded_with_or_without_new_fields() {
         let mut bytes = Vec::new();
-        hello().write(1, &mut bytes);
-        assert_eq!(Hello::read(&frame(&bytes), 1), Ok(hello()));
+        hello().write(&mut bytes);
+        assert_eq!(Hello::read(&frame(&bytes)), Ok(hello()));
 
         let mut later = frame(&bytes).body.to_vec();
         later.extend_from_slice(b"new fields");
         let later = Frame { kind: Kind::Hello, body: later.into() };
-        assert_eq!(Hello::read(&later, 1), Ok(hello()));
+        assert_eq!(Hello::read(&later), Ok(hello()));
     }
 
     #[test]
     fn hello_without_a_common_protocol_version_is_an_error() {
-        let read = |protocol, oldest, required| {
+        let read = |protocol, oldest| {
             let mut bytes = Vec::new();
             hello().write_as(protocol, oldest, &mut bytes);
-            Hello::read(&frame(&bytes), required)
+            Hello::read(&frame(&bytes))
         };
-        assert_eq!(read(9, 1, 1), Ok(hello()), "a newer peer that still supports this version");
-        assert_eq!(read(1, 1, 1), Ok(hello()), "an older peer");
-        assert_eq!(read(1, 1, 2), Err(HelloError::Protocol), "too old for the cluster");
-        assert_eq!(read(9, 8, 1), Err(HelloError::Protocol));
-        assert_eq!(read(0, 0, 1), Err(HelloError::Protocol));
+        assert_eq!(read(9, 6), Ok(hello()), "a newer peer that still supports this version");
+        assert_eq!(read(5, 1), Err(HelloError::Protocol));
+        assert_eq!(read(9, 8), Err(HelloError::Protocol));
     }
 
     #[test]
@@ -291,8 +288,8 @@ mod tests {
             vec!["no port".to_owned(), ":1".to_owned(), "a\n:1".to_owned(), "x".repeat(300) + ":1"];
         many.advertise.extend((0..20).map(|port| format!("host:{port}")));
         let mut bytes = Vec::new();
-        many.write(1, &mut bytes);
-        let read = Hello::read(&frame(&bytes), 1).unwrap().advertise;
+        many.write(&mut bytes);
+        let read = Hello::read(&frame(&bytes)).unwrap().advertise;
         assert_eq!(read, (0..8).map(|port| format!("host:{port}")).collect::<Vec<_>>());
     }
 
@@ -303,13 +300,13 @@ mod tests {
             at: usize,
             value: u8,
         ) {
-            let _ = Hello::read(&Frame { kind: Kind::Hello, body: bytes.into() }, 1);
+            let _ = Hello::read(&Frame { kind: Kind::Hello, body: bytes.into() });
             let mut written = Vec::new();
-            hello().write(1, &mut written);
+            hello().write(&mut written);
             let mut body = frame(&written).body.to_vec();
             let at = at % body.len();
             body[at] = value;
-            let _ = Hello::read(&Frame { kind: Kind::Hello, body: body.into() }, 1);
+            let _ = Hello::read(&Frame { kind: Kind::Hello, body: body.into() });
         }
     }
 }

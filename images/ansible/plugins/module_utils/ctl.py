@@ -81,10 +81,10 @@ class Ctl:
 
     def has_rules(self) -> bool:
         """Returns whether `export` prints a command."""
-        status, output, errors = self._run(["export"])
+        status, output, errors = self._run(["export", "--json"])
         if status != 0:
             self.module.fail_json(msg=errors.strip(), rc=status)
-        return any(line and not line.startswith("#") for line in output.splitlines())
+        return bool(json.loads(output)["commands"])
 
     def read(self, *arguments: str) -> Any:
         """Returns the output of a command that has `-o json`. It repeats a read that failed, because the cause may be an election."""
@@ -119,7 +119,7 @@ class Ctl:
         try:
             outcome = json.loads(output)
         except ValueError:
-            # An older version has no --json.
+            # A wrong command line has no result.
             self.module.fail_json(msg=errors.strip() or output, rc=status)
         for warning in outcome["warnings"]:
             self.module.warn(warning["message"])

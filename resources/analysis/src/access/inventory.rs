@@ -48,7 +48,7 @@ pub struct Inventory {
     pub(crate) link_local: BTreeMap<String, IpAddr>,
     /// The listeners that other machines can reach.
     pub(crate) listeners: Vec<Listener>,
-    /// The listeners at loopback addresses. An older node does not send them.
+    /// The listeners at loopback addresses.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) at_loopback: Vec<Listener>,
     /// Whether the host has further listening ports.

@@ -8,7 +8,7 @@ use std::ops::Not;
 
 use appliance_resources::address::Family;
 use appliance_resources::compact::CompactSort;
-use appliance_resources::network::{HostNetwork, StableNames};
+use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::{Packet, Path};
 use appliance_resources::protection;
 use ipnet::IpNet;
@@ -60,9 +60,6 @@ pub struct Forwarding {
     /// The result for each pair of interfaces. Only a preview and the response about a single host have it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub paths: Vec<ForwardedPath>,
-    /// In a preview: the data with which suggested rules name the interfaces, such as `br-*` for Docker's generated bridges.
-    #[serde(skip_serializing_if = "StableNames::is_empty")]
-    pub stable_names: StableNames,
 }
 
 /// The connections from one interface to another, without DNAT and without a rule for their protocol or port.
@@ -120,7 +117,6 @@ impl Forwarding {
                 .collect(),
             tagged_bridges,
             paths: Vec::new(),
-            stable_names: StableNames::default(),
         }
     }
 

@@ -12,7 +12,7 @@ use appliance_resources::compact::CompactSort;
 use appliance_resources::expiry::Time;
 use appliance_resources::host::state::{GapKind, HostState, Protection};
 use appliance_resources::nat::Nat;
-use appliance_resources::network::{HostNetwork, StableNames};
+use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::TCP;
 use appliance_resources::protection::{PROTECTED, SSH_PORT};
 use appliance_resources::{EnforcementState, Kind, Message, ResourceKey};
@@ -43,7 +43,7 @@ pub struct Exposure {
     pub cluster_ports: Vec<u16>,
     /// Whether a ClusterAccess limits who can reach these.
     pub has_cluster_access: bool,
-    /// What else passes without a rule. `None` from an older node, and in a list of hosts that is no preview.
+    /// What else passes without a rule. `None` in a list of hosts that is no preview.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub without_rule: Option<Exemptions>,
     /// Whether `ipv6Support` is false, so that all ports are open for IPv6.
@@ -109,7 +109,7 @@ pub enum Detail {
 pub struct HostExposure {
     /// The name of its node.
     pub name: String,
-    /// How well it is protected. Older nodes do not send it; [`HostExposure::state`] works for them too.
+    /// How well it is protected. `None` if it has not answered; [`HostExposure::state`] works then too.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host_state: Option<HostState>,
     /// The trial of its last `protect`, if that has expired.
@@ -372,9 +372,6 @@ impl Exposure {
         let bridges = Side::of_unrouted_bridges(&inventory.network, &state.evaluator);
         let forwarding = self.forwarding.insert(Forwarding::new(&state));
 
-        if before.is_some() {
-            forwarding.stable_names = StableNames::of([&inventory.network]);
-        }
         if before.is_none() && detail != Detail::WithoutRules {
             forwarding.add_closed_interfaces(&state);
         }

@@ -49,7 +49,7 @@ pub struct Service {
     /// Whether the policy closes the port, but some packets reach it because they bypass the policy.
     #[serde(skip_serializing_if = "Not::not")]
     pub is_open_by_gap: bool,
-    /// The summary of `open_on`. Both are missing for the host of an older node.
+    /// The summary of `open_on`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub audience: Option<Audience>,
     /// Where clients can connect.

@@ -120,7 +120,7 @@ pub struct Flow {
     pub description: Description,
 }
 
-/// The names and the advice for a flow. Version 0.5.0 refuses a flow with an unknown field that is no string.
+/// The names and the advice for a flow.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Description {
@@ -209,7 +209,7 @@ pub struct Filter {
     pub port: Option<u16>,
     /// The protocol number.
     pub protocol: Option<u8>,
-    /// Only echo requests, of IPv4 and of IPv6. Older nodes refuse this field.
+    /// Only echo requests, of IPv4 and of IPv6.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ping: bool,
     /// A part of the text of the decision.
@@ -356,7 +356,7 @@ impl Decision {
         Decision { verdict, check: Some(check), ..Decision::default() }
     }
 
-    /// The decision of another program. Older members pass on only `check`, and older clients display it, so it has the whole text.
+    /// The decision of another program. `check` has its whole text.
     pub fn of_foreign(drop: ForeignDrop) -> Decision {
         let check = Check::Other(drop.to_string());
         Decision { foreign: Some(Arc::new(drop)), ..Decision::by(Outcome::Deny, check) }

@@ -1,6 +1,6 @@
 //! Serializes a [`ForeignDrop`], the rule of another program that has dropped a flow, as fields in the JSON of that flow.
 //!
-//! All fields are strings, even the numeric `handle`, because version 0.5.0 refuses a flow with an unknown field of any other type.
+//! All fields are strings, even the numeric `handle`, because members of the last release send and expect them so.
 
 use std::sync::Arc;
 

@@ -24,7 +24,7 @@ pub struct StoppedWorking {
     pub more_flows: usize,
     /// The hosts at which more can have stopped, each with the reason.
     pub unknown: BTreeMap<String, String>,
-    /// Whether each host that has answered has looked for connected clients that could not connect again. Version 0.6.0 does not.
+    /// Whether each host that has answered has looked for connected clients that could not connect again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub includes_connected: bool,
 }

@@ -117,7 +117,7 @@ pub struct Suggestion {
     /// Whether a rule admits everybody, or flows are missing. The notes say which.
     #[serde(rename = "needsReview")]
     pub needs_review: bool,
-    /// The `notes`, with their commands as separate parts. An older node sends none.
+    /// The `notes`, with their commands as separate parts.
     #[serde(rename = "noteParts")]
     pub note_parts: Vec<Message>,
 }
@@ -170,8 +170,7 @@ impl Observed {
 }
 
 impl Suggestion {
-    /// The rules for the flows of these hosts. Without `places`, they name pods and containers by address, because an older client would
-    /// drop the interfaces of a rule.
+    /// The rules for the flows of these hosts. Without `places`, they name pods and containers by address.
     pub fn new(
         names: &Names<'_>,
         hosts: &BTreeMap<String, Observation>,

@@ -46,9 +46,9 @@ impl Input {
                 return Err(format!("{} has more than {FILE_BYTES_MAX} bytes", path.display()));
             }
 
-            // Only a comment can have other characters than ASCII, and the tools accept any encoding there.
-            let text = text::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned());
-            let text = text.replace("\r\n", "\n").replace('\r', "\n").replace('\u{a0}', " ");
+            let text =
+                text::decode_foreign(&bytes).map_err(|error| format!("{}: {error}", path.display()))?;
+            let text = text.replace('\u{a0}', " ");
             return Ok(Some(Input::new(path, text.replace(['\u{feff}', '\u{1a}'], ""))));
         }
         Ok(None)

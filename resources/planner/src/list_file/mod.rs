@@ -157,7 +157,5 @@ fn decode(bytes: &[u8]) -> Result<String, FileError> {
     if OTHER_ARCHIVES.iter().any(|start| bytes.starts_with(start)) {
         return Err(FileError::of_file("is compressed, but not with gzip; unpack it first".to_owned()));
     }
-    // Comments and ignored columns can have any encoding.
-    let text = text::decode(bytes).or_else(|_| text::decode(String::from_utf8_lossy(bytes).as_bytes()));
-    text.map_err(|error| FileError::at(error.line, error.to_string()))
+    text::decode_foreign(bytes).map_err(|error| FileError::at(error.line, error.to_string()))
 }

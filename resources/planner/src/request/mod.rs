@@ -132,19 +132,6 @@ impl Request {
         Ok(Request::Replacement { removed: Box::new(removed), added: Box::new(self) })
     }
 
-    /// Whether the command must be planned by a node. `ctl` can plan the other commands itself if the node is too old for that.
-    pub fn needs_node(&self) -> bool {
-        match self {
-            Request::NeverBlock(_) | Request::Sync(_) | Request::Nat(..) | Request::Replacement { .. } => {
-                true
-            }
-            Request::ClusterAccess(_) | Request::List(_) | Request::RemoveList(_) => true,
-            Request::Protect(protect) => protect.batch.is_some(),
-            Request::Rules(rules) if rules.common.has_sites() || rules.named.past_docker.is_some() => true,
-            _ => self.list_to_download().is_some(),
-        }
-    }
-
     /// Parses the one command in `spec`, without regard to `--local` and `--instead-of`.
     fn for_cluster(spec: &CommandSpec, parser: Parser<'_>) -> Result<Request, PlanError> {
         let CommandSpec {

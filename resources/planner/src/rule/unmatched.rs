@@ -1,7 +1,7 @@
 //! Warns of a new rule that no packet can match, and of an exception that leaves nobody out. Examples are a rule whose list is empty, and a
 //! `deny` whose `--except` covers all of its clients.
 //!
-//! These rules are not refused, because version 0.6.0 has accepted them, and most depend on the present content of lists and labels. The
+//! These rules are not refused, because most depend on the present content of lists and labels. The
 //! check avoids false warnings: a peer whose addresses are unknown counts as a possible match.
 //!
 //! An *end* of a rule is one of its sides: `own` has the hosts that enforce it, `other` their peers, and `forwarded_to` the servers of a

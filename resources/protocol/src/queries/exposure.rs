@@ -91,7 +91,7 @@ pub struct ExposureStatus {
     pub revision: u64,
     /// The hosts, by name.
     pub hosts: Vec<HostExposure>,
-    /// Whether the node has followed the flag `full`, which an older node ignores.
+    /// Whether the node has followed the flag `full`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_full: bool,
     /// The first blocks.
@@ -107,9 +107,6 @@ pub struct ExposureStatus {
     /// The open trial, whose objects count as stored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trial: Option<OpenTrial>,
-    /// In a preview that would break a Kubernetes cluster: the commands that keep it working.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub kubernetes_advice: Vec<Message>,
 }
 
 /// The open trial.
@@ -137,7 +134,7 @@ pub struct AddressStatus {
     /// What else stops the address. A client that shows no view gets this only for the responding host.
     #[serde(flatten)]
     pub remarks: ClientRemarks,
-    /// The texts of `notes`, with the words for people. Older versions do not report it.
+    /// The texts of `notes`, with their commands as separate parts.
     #[serde(default, rename = "noteParts", skip_serializing_if = "Vec::is_empty")]
     pub note_parts: Vec<Message>,
 }

@@ -7,7 +7,7 @@ use appliance_resources::Message;
 use appliance_resources::command::{CommandWarning, WarningReason};
 use serde::{Deserialize, Serialize};
 
-/// The status of an Impact with `sshOnly`. An older node sends only the logins.
+/// The status of an Impact with `sshOnly`.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct LoginCheck {
@@ -22,7 +22,7 @@ pub struct LoginCheck {
     /// The result, if the request has `?risk=true`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub risk: Option<Risk>,
-    /// With `?trial=true`: the reasons to try the change first, whoever makes it. An older node does not know them.
+    /// With `?trial=true`: the reasons to try the change first, whoever makes it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub needs_trial: Option<Vec<String>>,
 }

@@ -64,8 +64,7 @@ pub struct PolicyUsage {
     pub selector: String,
     /// The revision of its last change.
     pub revision: Option<u64>,
-    /// The selector as a command has it. Nodes older than 0.4.0 omit it.
-    #[serde(default)]
+    /// The selector as a command has it.
     pub selector_text: String,
     /// The command that has written it.
     pub command: Option<String>,
@@ -81,7 +80,7 @@ pub struct PolicyUsage {
     pub silent_hosts: BTreeSet<String>,
     /// Its incoming rules, and then the outgoing ones.
     pub rules: Vec<RuleMatches>,
-    /// The command as data. Nodes older than 0.6.0 omit it.
+    /// The command as data.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command_spec: Option<RuleCommand>,
     /// Whether the open trial changes it, so that the node refuses other changes of it.
@@ -101,8 +100,7 @@ pub struct RuleMatches {
     pub rule: Rule,
     /// Whether it has had no match for the requested time, or no host has it.
     pub unused: bool,
-    /// The rule as one line of text. Nodes older than 0.4.0 omit it.
-    #[serde(default)]
+    /// The rule as one line of text.
     pub text: String,
     /// The packets that have matched. `None` if no host has the rule.
     pub packets: Option<u64>,

@@ -28,7 +28,7 @@ pub struct TrafficRequest {
 flags! {
     /// The optional parts of the response to a Traffic.
     pub struct TrafficFlags {
-        /// The `advice` of each flow. Version 0.5.0 refuses a flow with an unknown field that is no string.
+        /// The `advice` of each flow.
         pub advice: bool,
         /// The `view` of each flow, which the web page needs.
         pub view: bool,

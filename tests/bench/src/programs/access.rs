@@ -1,4 +1,4 @@
-//! What the table of access and the plan cost: `allow`, a ban and `status` beside the release 0.5.0, and a plan for many hosts.
+//! What the table of access and the plan cost: `allow`, a ban and `status` beside the newest release, and a plan for many hosts.
 //!
 //! An argument names another binary for the comparison.
 
@@ -6,14 +6,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
+use appliance_bench::targets::release;
 use appliance_bench::targets::{middle, milliseconds, print_heading, print_row};
 use appliance_tests::netns::{Host, Lan, Namespace};
 use appliance_tests::node::Node;
 use appliance_tests::{ctl, prerequisites};
 use serde_json::{Value, json};
-
-/// The optimised binary of 0.5.0, which `make bench` builds.
-const BASELINE: &str = "baselines/1cf198f1/appliance";
 
 const RULES: usize = 1_000;
 const HOSTS: usize = 250;
@@ -23,7 +21,7 @@ const RELEASE_RATIO_MAX: f64 = 1.2;
 const HOSTS_RATIO_MAX: f64 = 3.0;
 
 pub(crate) fn run(arguments: &[String]) {
-    let baseline = arguments.first().map_or_else(|| prerequisites::tool(BASELINE), PathBuf::from);
+    let baseline = arguments.first().map_or_else(release, PathBuf::from);
     let lan = Lan::new();
 
     print_heading();
@@ -34,7 +32,7 @@ pub(crate) fn run(arguments: &[String]) {
 fn beside_release(lan: &Lan, baseline: &Path) {
     let sides = [Side::start(&lan.host(2), &prerequisites::appliance()), Side::start(&lan.host(3), baseline)];
     let row = |name: &str, measure: &dyn Fn(&Side, usize) -> f64| {
-        compare(&sides, [name, "0.5.0"], RELEASE_RATIO_MAX, measure)
+        compare(&sides, [name, "the release"], RELEASE_RATIO_MAX, measure)
     };
 
     row("allow in a script", &|side, round| side.time("plain", &format!("allow {}/tcp", 20_000 + round)));

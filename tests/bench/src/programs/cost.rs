@@ -1,4 +1,4 @@
-//! What a fleet costs its devices and its voters, beside release 0.5.0 in the same run.
+//! What a fleet costs its devices and its voters, beside the newest release in the same run.
 //!
 //! `bench cost PART…` runs only some of the parts `rejected`, `writes`, `idle`, `failover` and `restart`. The first three count
 //! bytes, so they run at the same time. Together they take 40 minutes.
@@ -7,6 +7,7 @@ use std::path::Path;
 use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
+use appliance_bench::targets::release;
 use appliance_bench::fleet::Fleet;
 use appliance_bench::targets::{median, middle, milliseconds, print_heading, print_ratio, print_row};
 use appliance_tests::api::Api;
@@ -17,8 +18,6 @@ use appliance_tests::process::{traffic, written};
 use serde_json::json;
 
 use super::bans::{addresses, ctl, send};
-
-const BASELINE: &str = "baselines/1cf198f1/appliance";
 
 /// After this time, a node has saved its ruleset and its store, and has written the bans that it has collected.
 const SETTLE: Duration = Duration::from_secs(75);
@@ -49,7 +48,7 @@ const COUNTING: [(&str, Part); 3] = [("rejected", rejected), ("writes", writes),
 const TIMED: [(&str, Part); 2] = [("failover", failover), ("restart", restart)];
 
 pub(crate) fn run(arguments: &[String]) {
-    let (ours, released) = (prerequisites::appliance(), prerequisites::tool(BASELINE));
+    let (ours, released) = (prerequisites::appliance(), release());
     let binaries = [ours.as_path(), released.as_path()];
     let is_wanted =
         |(name, _): &&(&str, Part)| arguments.is_empty() || arguments.iter().any(|wanted| wanted == name);
@@ -68,7 +67,7 @@ fn print(rows: &[Row]) {
 
     for Row { name, ours, released, target } in rows {
         print_row(name, *ours, target.map(|target| (target * 100.0).round() / 100.0));
-        print_ratio("0.5.0", *released, *ours);
+        print_ratio("the release", *released, *ours);
     }
 }
 

@@ -1,4 +1,4 @@
-//! What a restricted device pays for the rest of its cluster, beside release 0.6.0 in the same run. The other hosts have objects and member
+//! What a restricted device pays for the rest of its cluster, beside the newest release in the same run. The other hosts have objects and member
 //! records, but no process.
 //!
 //! `bench device PART…` runs only some of the parts `write`, `hosts`, `drops` and `busy`. The word `small` divides the sizes by ten, and a
@@ -12,7 +12,7 @@ use std::time::Duration;
 use appliance_bench::connections::Server;
 use appliance_bench::fleet::Fleet;
 use appliance_bench::light_replicas;
-use appliance_bench::targets::{RELEASE_0_6, print_heading, print_ratio, print_row};
+use appliance_bench::targets::{release, print_heading, print_ratio, print_row};
 use appliance_tests::api::Api;
 use appliance_tests::eventually::within;
 use appliance_tests::node::Node;
@@ -51,7 +51,7 @@ const PARTS: [(&str, Part); 4] =
 pub(crate) fn run(arguments: &[String]) {
     let is_given = |word: &str| arguments.iter().any(|argument| argument == word);
     let baseline = arguments.iter().find(|argument| argument.contains('/'));
-    let baseline = baseline.map_or_else(|| prerequisites::tool(RELEASE_0_6), PathBuf::from);
+    let baseline = baseline.map_or_else(release, PathBuf::from);
     let divisor = if is_given("small") { 10 } else { 1 };
     let runs_all = !PARTS.iter().any(|(name, _)| is_given(name));
 
@@ -62,7 +62,7 @@ pub(crate) fn run(arguments: &[String]) {
 
         for ((name, ours, target), (_, released, _)) in ours.into_iter().zip(released) {
             print_row(&name, ours, target);
-            print_ratio("0.6.0", released, ours);
+            print_ratio("the release", released, ours);
         }
     }
 }

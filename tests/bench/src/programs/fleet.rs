@@ -7,7 +7,7 @@
 //! `--prefer-group` gives the Raft group a higher priority, as if it had machines of its own. That shows which elections come only from
 //! the shared cores.
 //!
-//! The last part compares `protect --all` on all hosts with that on a tenth of them, beside release 0.6.0 or the binary of
+//! The last part compares `protect --all` on all hosts with that on a tenth of them, beside the newest release or the binary of
 //! `--baseline PATH`. `--growth` runs only this part. With `--no-report-addresses`, the command makes a single revision, which shows what
 //! the revisions of the hosts cost.
 
@@ -19,7 +19,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use appliance_bench::fleet::{Fleet, JOINS_MAX, Roles, Usage};
-use appliance_bench::targets::{self, RELEASE_0_6, median, print_heading, print_ratio, print_row};
+use appliance_bench::targets::{self, release, median, print_heading, print_ratio, print_row};
 use appliance_tests::api::Api;
 use appliance_tests::node::Node;
 use appliance_tests::prerequisites;
@@ -232,10 +232,10 @@ fn drops(fleet: &Fleet) {
 /// Compares `protect --all` on two sizes of fleets, for this version and for the baseline.
 fn protect_growth(options: &Options) -> Result<(), String> {
     let ours = prerequisites::appliance();
-    let released = options.baseline.clone().unwrap_or_else(|| prerequisites::tool(RELEASE_0_6));
+    let released = options.baseline.clone().unwrap_or_else(release);
     let row = |name: &str, ours: f64, released: f64, target| {
         print_row(name, ours, target);
-        print_ratio("0.6.0", released, ours);
+        print_ratio("the release", released, ours);
     };
 
     println!();

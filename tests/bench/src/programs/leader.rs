@@ -1,11 +1,11 @@
-//! What many hosts cost a command at the leader, beside release 0.6.0 in the same run.
+//! What many hosts cost a command at the leader, beside the newest release in the same run.
 //!
 //! Each further host is an endpoint, a Node and a FelixConfiguration, without a process. `--hosts COUNT` sets their larger number
 //! (default 1,000), and the smaller one is a tenth of it. `--baseline PATH` names another binary for the comparison.
 
 use std::path::{Path, PathBuf};
 
-use appliance_bench::targets::{RELEASE_0_6, middle, milliseconds, print_heading, print_ratio, print_row};
+use appliance_bench::targets::{release, middle, milliseconds, print_heading, print_ratio, print_row};
 use appliance_tests::netns::{Host, Lan};
 use appliance_tests::node::Node;
 use appliance_tests::prerequisites;
@@ -32,7 +32,7 @@ pub(crate) fn run(arguments: &[String]) {
     }
 
     let ours = prerequisites::appliance();
-    let released = baseline.unwrap_or_else(|| prerequisites::tool(RELEASE_0_6));
+    let released = baseline.unwrap_or_else(release);
     let lan = Lan::new();
     let leaders = [
         Leader::start(&lan.host(2), &ours, hosts / 10),
@@ -61,11 +61,11 @@ fn compare(leaders: &[Leader; 4], verb: &str, flags: &str, target: Option<f64>) 
 
     let [few, many, released_few, released_many] = times.map(middle);
     print_row(&format!("{verb} {flags} with {} hosts, ms", leaders[0].hosts), few, None);
-    print_ratio("0.6.0", released_few, few);
+    print_ratio("the release", released_few, few);
     print_row(&format!("the same with {} hosts, ms", leaders[1].hosts), many, None);
-    print_ratio("0.6.0", released_many, many);
+    print_ratio("the release", released_many, many);
     print_row("ratio of the two", many / few, target);
-    print_ratio("0.6.0", released_many / released_few, many / few);
+    print_ratio("the release", released_many / released_few, many / few);
 }
 
 /// The only member of a cluster with many protected hosts. Its node and its `ctl` have the same version.

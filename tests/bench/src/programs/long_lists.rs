@@ -1,4 +1,4 @@
-//! What a long list of blocked networks costs a host, beside the release 0.6.0: while it is idle, at a restart, at boot, and on its disk.
+//! What a long list of blocked networks costs a host, beside the newest release: while it is idle, at a restart, at boot, and on its disk.
 //!
 //! An argument names another binary for the comparison.
 
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::Duration;
 
-use appliance_bench::targets::{RELEASE_0_6, middle, milliseconds, print_heading, print_ratio, print_row};
+use appliance_bench::targets::{release, middle, milliseconds, print_heading, print_ratio, print_row};
 use appliance_tests::netns::{Host, Lan, Namespace};
 use appliance_tests::node::Node;
 use appliance_tests::process::{cpu, written};
@@ -36,7 +36,7 @@ exec time -f %M -a -o "$folder/kilobytes" nft "$@"
 "#;
 
 pub(crate) fn run(arguments: &[String]) {
-    let baseline = arguments.first().map_or_else(|| prerequisites::tool(RELEASE_0_6), PathBuf::from);
+    let baseline = arguments.first().map_or_else(release, PathBuf::from);
     let lan = Lan::new();
     let mut hosts = (2..).map(|number| lan.host(number));
     let mut sides = [prerequisites::appliance(), baseline]
@@ -65,16 +65,16 @@ pub(crate) fn run(arguments: &[String]) {
         ("boot: time until the list is in force, s", of_boots(|boot| boot.seconds)),
     ] {
         print_row(name, ours[0], None);
-        print_ratio("0.6.0", theirs[0], ours[0]);
+        print_ratio("the release", theirs[0], ours[0]);
     }
 }
 
 /// Prints a figure with the longest list and with the list `other`, for this version and for the release.
 fn print_rows(name: &str, other: &str, [ours, theirs]: [[f64; 2]; 2], target: f64) {
     print_row(&format!("{name}, 500,000 networks"), ours[0], None);
-    print_ratio("0.6.0", theirs[0], ours[0]);
+    print_ratio("the release", theirs[0], ours[0]);
     print_row(&format!("  against {other}"), ours[0] / ours[1], Some(target));
-    print_row(&format!("  against {other}, 0.6.0"), theirs[0] / theirs[1], None);
+    print_row(&format!("  against {other}, the release"), theirs[0] / theirs[1], None);
 }
 
 /// The lines of a list. No two networks are adjacent, so that none are joined.

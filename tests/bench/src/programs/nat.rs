@@ -1,14 +1,14 @@
 //! The cost of a port forward for a packet, beside a minimal nft table and firewalld. All gateways send the packets to the same kind of
 //! target, whose socket never reads them.
 //!
-//! An argument names another binary in place of the release 0.6.0.
+//! An argument names another binary in place of the newest release.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use appliance_bench::datagrams::{self, CLIENT, SERVER};
-use appliance_bench::targets::{RELEASE_0_6, middle, milliseconds, print_heading, print_ratio, print_row};
+use appliance_bench::targets::{release, middle, milliseconds, print_heading, print_ratio, print_row};
 use appliance_tests::netns::{Host, Lan, Namespace};
 use appliance_tests::node::Node;
 use appliance_tests::other_firewalls::OtherFirewalls;
@@ -37,7 +37,7 @@ struct Gateway {
 }
 
 pub(crate) fn run(arguments: &[String]) {
-    let baseline = arguments.first().map_or_else(|| prerequisites::tool(RELEASE_0_6), PathBuf::from);
+    let baseline = arguments.first().map_or_else(release, PathBuf::from);
     let lan = Lan::new();
     let gateways = [2, 3, 4, 5, 6, 7].map(|number| Gateway::new(lan.host(number)));
     let [one, many, unprotected, minimal, firewalld_one, firewalld_many] = &gateways;
@@ -106,7 +106,7 @@ fn beside_list(lan: &Lan, baseline: &Path) {
     let times = Vec::from_iter(times.iter().map(|time| time - times[4]));
     print_row("forwarded beside 50,000 networks, less the sender, ns", times[0], None);
     print_row("  against a minimal nft table", times[0] / times[2], Some(1.25));
-    print_row("  against a minimal nft table, 0.6.0", times[1] / times[2], None);
+    print_row("  against a minimal nft table, the release", times[1] / times[2], None);
     print_row("  against a minimal nft table with the same list", times[0] / times[3], None);
     print_row("the minimal table with the list against that without", times[3] / times[2], None);
 }

@@ -1,7 +1,7 @@
 //! Each everyday command and each kind of write, at a usual size and at ten times that. It flags time or memory above twelve times.
 //!
 //! Arguments select scenarios: objects endpoints rules others bans import repeated sync. Without arguments, all run. `sync` compares a large
-//! `sync` with the release 0.6.0. After it, a number is the size of its file, and a path is another binary for the comparison.
+//! `sync` with the newest release. After it, a number is the size of its file, and a path is another binary for the comparison.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use appliance_bench::targets::{RELEASE_0_6, middle, milliseconds, print_heading, print_ratio, print_row};
+use appliance_bench::targets::{release, middle, milliseconds, print_heading, print_ratio, print_row};
 use appliance_tests::cluster::{Cluster, Options};
 use appliance_tests::node::Node;
 use appliance_tests::process::{cpu, own_data, peak_rss, rss};
@@ -185,7 +185,7 @@ fn repeated_commands() {
 fn large_sync(arguments: &[String]) {
     let rules = arguments.iter().find_map(|word| word.parse().ok()).unwrap_or(SYNCED_RULES);
     let other = arguments.iter().find(|word| word.contains('/'));
-    let baseline = other.map_or_else(|| prerequisites::tool(RELEASE_0_6), PathBuf::from);
+    let baseline = other.map_or_else(release, PathBuf::from);
 
     let mut times = [Vec::new(), Vec::new()];
     for _ in 0..SYNC_ROUNDS {
@@ -196,8 +196,8 @@ fn large_sync(arguments: &[String]) {
     let [ours, released] = times.map(middle);
     print_heading();
     print_row(&format!("sync of {rules} rules, processor time of node and ctl, s"), ours, None);
-    print_ratio("0.6.0", released, ours);
-    print_row("  against 0.6.0, times", ours / released, Some(SYNC_RATIO_MAX));
+    print_ratio("the release", released, ours);
+    print_row("  against the release, times", ours / released, Some(SYNC_RATIO_MAX));
 }
 
 /// The processor time until a new node enforces a file with this many rules.

@@ -29,7 +29,7 @@ use crate::forward_policies;
 use crate::peers::Peers;
 use crate::plan::ObjectPlan;
 use crate::ports::Ports;
-use crate::source::{PlanError, Source, in_force};
+use crate::source::{PlanError, in_force};
 use crate::text::{NAMED_MAX, command, first_names};
 
 /// Upper limit for the addresses of a command that are compared with each host, and for its ports.
