@@ -76,7 +76,9 @@ impl LocalHost<'_> {
     fn stored_coverage(&self) -> Coverage {
         let mut coverage = Coverage::of_report(self.report, |name| self.endpoint(name));
 
-        if let Some(endpoint) = self.endpoint(&protection::endpoint_key(self.name).name) {
+        if let Some(endpoint) =
+            self.endpoint(&protection::endpoint_key(self.name).name).filter(HostEndpoint::is_protected)
+        {
             coverage.add_inherited(&endpoint);
         }
         coverage

@@ -32,7 +32,8 @@ pub struct ExpandedChange {
     pub local: Changes,
     /// The stored bans that the change deletes. They are added to the state before the change, because the prepared policy has no bans.
     pub ended_bans: Changes,
-    /// For a change that is stored already: its objects as they were before it.
+
+    /// The objects that are in force before the change in place of the stored ones.
     pub undone: Changes,
     /// The hosts whose rules follow the change, or `None` for all hosts. For example, a removed host keeps its last rules, and a host that
     /// the history guard holds back begins with other rules than the stored ones.
@@ -82,8 +83,8 @@ impl Registry {
         Ok(bans)
     }
 
-    /// What the join of a host has changed. `None` if the history does not have it.
-    pub fn expand_join(&self, host: &str) -> Result<Option<ExpandedChange>, ApiError> {
+    /// The objects that the join of a host has changed, before and after it. `None` if the history does not have it.
+    pub fn expand_join(&self, host: &str) -> Result<Option<(Changes, Changes)>, ApiError> {
         let Some(member) = self.reader().get(&records::name_key(host))? else { return Ok(None) };
 
         // A host that brings its protection along writes it after the join.
@@ -96,7 +97,7 @@ impl Registry {
         let (mut undone, mut changes) = changes::of_past(&join);
         undone.retain(|key, _| key.kind != Kind::Node);
         changes.retain(|key, _| key.kind != Kind::Node);
-        Ok(Some(ExpandedChange { changes, undone, ..self.expand(Changes::new())? }))
+        Ok(Some((undone, changes)))
     }
 }
 
@@ -114,6 +115,7 @@ impl ExpandedChange {
     /// The policy before and after the change for a host with these local rules. The call blocks.
     pub fn states_with(&self, stored: &Arc<PreparedPolicy>, local: Changes) -> States {
         let mut unstored = self.on_trial.clone();
+
         unstored.extend(self.undone.clone());
         unstored.extend(self.ended_bans.clone());
         unstored.extend(local);
@@ -124,8 +126,7 @@ impl ExpandedChange {
         States { before, after }
     }
 
-    /// The written objects, for a query to other members. They include the objects that [`Registry::expand`] has added, because an older
-    /// member would not add them.
+    /// The written objects, for a query to other members. They include the objects that [`Registry::expand`] has added.
     pub fn objects(&self) -> Vec<Value> {
         self.changes.values().flatten().map(AnyResource::to_value).collect()
     }

@@ -96,7 +96,7 @@ fn is_obsolete(reader: &Reader, record: &Versioned<ExpiredProtection>) -> Result
     Ok(was_protected || was_unprotected || !reader.contains(&records::name_key(host)))
 }
 
-/// The hosts that a trial protects. The trial of a command names them. An older `ctl` sends only objects, so then a host counts if the
+/// The hosts that a trial protects. The trial of a command names them. Any other trial has only objects, so then a host counts if the
 /// trial closes its endpoint, or sets its SSH ports.
 fn protected_hosts(registry: &Registry, trial: &OpenTrial) -> BTreeSet<String> {
     if let Some(hosts) = &trial.protects {

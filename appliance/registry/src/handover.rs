@@ -257,8 +257,8 @@ fn read_pending(data_dir: &Path, registry: &Registry) -> Result<Pending<AnyResou
     Ok(Pending { objects, can_open: saved.can_open })
 }
 
-/// Writes the objects into the cluster, and returns the reasons of all refusals. Blocks are written separately from rules, because an older
-/// cluster refuses only the blocks.
+/// Writes the objects into the cluster, and returns the reasons of all refusals. Blocks are written separately from rules, because they
+/// can be many.
 async fn write(
     cluster: &ClusterHandle,
     registry: &Registry,

@@ -25,33 +25,39 @@ pub(crate) fn misread_name(typed: &str) -> Option<String> {
     value.or_else(float).map(|value| value.to_string()).filter(|misread| misread != typed)
 }
 
-#[test]
-fn names_are_misread_as_by_the_reader_of_earlier_versions() {
-    let mut texts = vec![String::new()];
-    for _ in 0..4 {
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_misread_as_by_the_reader_of_earlier_versions() {
+        let mut texts = vec![String::new()];
+        for _ in 0..4 {
+            texts.extend(
+                texts
+                    .clone()
+                    .iter()
+                    .flat_map(|text| "018xXobeE._-".chars().map(move |next| format!("{text}{next}"))),
+            );
+            texts.sort();
+            texts.dedup();
+        }
         texts.extend(
-            texts
-                .clone()
-                .iter()
-                .flat_map(|text| "018xXobeE._-".chars().map(move |next| format!("{text}{next}"))),
+            "y N No oFF TRUE yes inf nan null 1e400 1e21 18446744073709551616 10.0.0.1"
+                .split(' ')
+                .map(str::to_owned),
         );
-        texts.sort();
-        texts.dedup();
-    }
-    texts.extend(
-        "y N No oFF TRUE yes inf nan null 1e400 1e21 18446744073709551616 10.0.0.1"
-            .split(' ')
-            .map(str::to_owned),
-    );
-    // No node name begins with another character.
-    for typed in texts.iter().filter(|text| text.starts_with(|first: char| first.is_ascii_alphanumeric())) {
-        let old = serde_saphyr::from_str::<Value>(typed)
-            .ok()
-            .filter(|value| value.is_boolean() || value.is_number());
-        assert_eq!(
-            misread_name(typed),
-            old.map(|value| value.to_string()).filter(|old| old != typed),
-            "{typed}"
-        );
+        // No node name begins with another character.
+        for typed in texts.iter().filter(|text| text.starts_with(|first: char| first.is_ascii_alphanumeric()))
+        {
+            let old = serde_saphyr::from_str::<Value>(typed)
+                .ok()
+                .filter(|value| value.is_boolean() || value.is_number());
+            assert_eq!(
+                misread_name(typed),
+                old.map(|value| value.to_string()).filter(|old| old != typed),
+                "{typed}"
+            );
+        }
     }
 }

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use appliance_resources::manifest::Source;
 use appliance_resources::name_list::first_names;
 use appliance_resources::{Kind, Message, ResourceKey};
+use serde_json::json;
 
 use crate::args::trial::TrialFlags;
 use crate::args::{DryRun, Input, WriteFlags};
@@ -274,6 +275,13 @@ impl<'a> Batch<'a> {
         if self.flags.verbose {
             self.print_result(env, target, origin.map(|origin| &origin.source), &result);
         }
+        env.console.push_json("objects", || {
+            let (effect, error) = (
+                result.as_ref().ok().map(|effect| effect.as_str()),
+                result.as_ref().err().map(Message::to_string),
+            );
+            json!({"kind": target.kind.name(), "name": target.name, "effect": effect, "error": error})
+        });
         self.results.push(ResourceResult { kind: target.kind, result });
         Ok(())
     }

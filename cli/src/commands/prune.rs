@@ -120,9 +120,7 @@ pub(super) async fn find(
     let mut surplus = Vec::new();
     for kind in Kind::ALL.iter().copied().filter(|kind| kind.is_stored() && !KEPT.contains(kind)) {
         let path = collection_path(kind, input.namespace.as_deref().filter(|_| kind.namespaced()));
-        let list = match client.get(&with_query(&path, &[("labelSelector", Some(labels))])).await {
-            list => list?,
-        };
+        let list = client.get(&with_query(&path, &[("labelSelector", Some(labels))])).await?;
         let stored = object::items(&list).iter().map(|item| (object::key(kind, item), item));
         surplus.extend(
             stored

@@ -229,14 +229,15 @@ impl Console {
         self.pager = None;
     }
 
-    /// Ends `--json` for a command that prints its JSON itself, as `get` does. Returns whether the command has that flag.
+    /// Lets a command print its JSON itself, as `get` does. Returns whether the command has `--json`.
     pub(crate) fn take_json_flag(&mut self) -> bool {
-        self.json.take().is_some()
+        self.json = self.json.and(Some(JsonResult::Own));
+        self.json.is_some()
     }
 
-    /// Whether the command has `--json`.
+    /// Whether the console collects a result for `--json`.
     pub(crate) fn is_json(&self) -> bool {
-        self.json.is_some()
+        self.json.is_some_and(|result| result != JsonResult::Own)
     }
 
     /// Adds fields to the result of `--json`.
@@ -296,7 +297,9 @@ impl Console {
 
     /// Prints the result for `--json`, if the command has that flag.
     pub(crate) fn print_outcome(&mut self, status: &Result<ExitStatus, CommandError>) {
-        let Some(result) = self.json.take() else { return };
+        let Some(result) = self.json.take_if(|result| *result != JsonResult::Own || status.is_err()) else {
+            return;
+        };
 
         let mut record = self.outcome.take();
         record.error = match status {

@@ -28,6 +28,8 @@ pub(crate) enum JsonResult {
     Change,
     /// Only the fields that the command has noted, and its error.
     Query,
+    /// Only an error, because the command prints its result itself.
+    Own,
 }
 
 /// What the running command has done so far.

@@ -58,7 +58,7 @@ pub(crate) enum ClientError {
     Output(io::Error),
     #[error("unexpected answer from the node: {0}")]
     InvalidResponse(String),
-    /// From work that `ctl` does in place of a node.
+    /// `ctl` itself has refused the request, or has given up.
     #[error("{0}")]
     Local(Message),
 }

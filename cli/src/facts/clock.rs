@@ -59,19 +59,25 @@ fn is_set(time: Time) -> bool {
     time >= EARLIEST.into()
 }
 
-#[test]
-fn times_are_relative_only_on_a_terminal_with_a_clock() {
-    let [earlier, now, later] = ["10", "12", "14"].map(|hour| format!("2027-01-01T{hour}:00:00Z"));
-    let texts =
-        |clock: Clock| [clock.ago(7_200_u64), clock.since(&earlier), clock.ending(later.parse().unwrap())];
-    let terminal = Clock::relative(now.parse::<Time>().unwrap());
-    let end = format!("ends at {later}");
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-    assert_eq!(texts(terminal), ["2 h ago", "2 h ago", "ends in 2 h"]);
-    assert_eq!(texts(Clock { is_absolute: true, ..terminal }), [&*earlier, &earlier, &end]);
-    for is_absolute in [false, true] {
-        assert_eq!(texts(Clock { now: Time(9_000), is_absolute }), ["2 h ago", &earlier, &end]);
+    #[test]
+    fn times_are_relative_only_on_a_terminal_with_a_clock() {
+        let [earlier, now, later] = ["10", "12", "14"].map(|hour| format!("2027-01-01T{hour}:00:00Z"));
+        let texts = |clock: Clock| {
+            [clock.ago(7_200_u64), clock.since(&earlier), clock.ending(later.parse().unwrap())]
+        };
+        let terminal = Clock::relative(now.parse::<Time>().unwrap());
+        let end = format!("ends at {later}");
+
+        assert_eq!(texts(terminal), ["2 h ago", "2 h ago", "ends in 2 h"]);
+        assert_eq!(texts(Clock { is_absolute: true, ..terminal }), [&*earlier, &earlier, &end]);
+        for is_absolute in [false, true] {
+            assert_eq!(texts(Clock { now: Time(9_000), is_absolute }), ["2 h ago", &earlier, &end]);
+        }
+        assert_eq!([terminal.since(&now), terminal.since(&later)], ["now", &later]);
+        assert_eq!(terminal.ending(earlier.parse().unwrap()), "has ended");
     }
-    assert_eq!([terminal.since(&now), terminal.since(&later)], ["now", &later]);
-    assert_eq!(terminal.ending(earlier.parse().unwrap()), "has ended");
 }

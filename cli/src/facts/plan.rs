@@ -4,7 +4,6 @@
 //! short form cuts long lists, and the wide form (`-o wide`) has everything.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Display;
 
 use appliance_analysis::access::{
     AccessRow, Cause, ChangedRow, HostGroup, LostClient, Ports, Share, Target, Unknown, Way,
@@ -87,7 +86,7 @@ impl Wording {
     fn table(self, plan: &Plan, group: &HostGroup) -> PlanTable {
         PlanTable {
             hosts: group.hosts.clone(),
-            title: format!("{} after this change", first_names(&group.hosts, self.limit(NAMED_MAX))),
+            title: format!("{} after this change", first_names(&group.hosts, self.detail.limit(NAMED_MAX))),
             rows: self.rows(&group.rows),
             unchanged: self.unchanged(group),
             unknown: self.unknown(plan, group),
@@ -99,7 +98,7 @@ impl Wording {
         let mut omitted = 0;
         for row in all.iter().filter(|row| self.detail.is_wide() || !is_implied(row, all)) {
             let is_important = !row.losers.is_empty() || row.target.program.is_some() || is_rest(row);
-            if is_important || rows.len() < self.limit(ROWS_MAX) {
+            if is_important || rows.len() < self.detail.limit(ROWS_MAX) {
                 rows.push(self.row(row, all));
             } else {
                 omitted += 1;
@@ -123,14 +122,18 @@ impl Wording {
         let is_published = !row.before.nat_targets().is_empty();
         let omits_targets = is_published && sign == Sign::Closes && !self.detail.is_wide();
 
-        let now = if omits_targets { self.text(&row.before.admitted) } else { self.text(&row.before) };
-        let mut afterwards = self.text(&row.after);
+        let now = if omits_targets {
+            self.detail.text(&row.before.admitted)
+        } else {
+            self.detail.text(&row.before)
+        };
+        let mut afterwards = self.detail.text(&row.after);
         // The two texts can be equal although the clients differ: a list or a label keeps its name when its addresses change, and a long
         // text is cut. The cell then names the difference.
         if now == afterwards {
             for (word, peers) in [("without", &row.lost), ("with", &row.gained)] {
                 if !peers.is_nobody() {
-                    afterwards += &format!(", {word} {}", self.text(peers));
+                    afterwards += &format!(", {word} {}", self.detail.text(peers));
                 }
             }
         }
@@ -158,7 +161,7 @@ impl Wording {
             Way::Forwarded => "forwarded: ",
         };
 
-        let text = format!("{way}{}", self.text(target));
+        let text = format!("{way}{}", self.detail.text(target));
         let Ports::AllOthers { except } = &target.ports else { return text };
 
         // The row of all other ports names its exceptions. The short form omits those that another row or the line `Unchanged` has.
@@ -168,14 +171,14 @@ impl Wording {
                 || all.iter().any(|row| row.target.way == target.way && row.target.ports.overlaps(ports))
         };
         let named = except.iter().filter(|ports| self.detail.is_wide() || !is_evident(ports));
-        let named = first_names(named.map(Ports::to_string), self.limit(NAMED_MAX));
+        let named = first_names(named.map(Ports::to_string), self.detail.limit(NAMED_MAX));
         if named.is_empty() { text } else { format!("{text} (not {named})") }
     }
 
     /// The cell with the clients that lose access. The role `viewer` gets no addresses, so its cell has only their number.
     fn losers(self, losers: &[LostClient]) -> String {
         match losers.iter().map(client).collect::<Option<Vec<_>>>() {
-            Some(clients) => first_names(clients, self.limit(LOSERS_MAX)),
+            Some(clients) => first_names(clients, self.detail.limit(LOSERS_MAX)),
             None if losers.len() == 1 => "1 client".to_owned(),
             None => format!("{} clients", losers.len()),
         }
@@ -207,7 +210,7 @@ impl Wording {
             }
         }
 
-        let mut parts = vec![first_names(services, self.limit(UNCHANGED_MAX))];
+        let mut parts = vec![first_names(services, self.detail.limit(UNCHANGED_MAX))];
         if has_cluster {
             parts.push("the cluster's ports".to_owned());
         }
@@ -227,17 +230,9 @@ impl Wording {
 
         let lines = reasons.into_iter().map(|(reason, hosts)| match group.hosts.len() {
             1 => reason.to_string(),
-            _ => format!("{reason} ({})", first_names(hosts, self.limit(NAMED_MAX))),
+            _ => format!("{reason} ({})", first_names(hosts, self.detail.limit(NAMED_MAX))),
         });
         lines.collect()
-    }
-
-    fn text(self, value: &dyn Display) -> String {
-        self.detail.text(value)
-    }
-
-    fn limit(self, short: usize) -> usize {
-        self.detail.limit(short)
     }
 }
 

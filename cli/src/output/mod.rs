@@ -4,7 +4,6 @@
 //! template selects. `summary` has the messages at the end of a command. `boxed_table` and `wrapped_text` are the layout of `ctl endpoint`.
 
 pub(crate) mod boxed_table;
-pub(crate) mod closed_ports;
 pub(crate) mod cluster_status;
 pub(crate) mod columns;
 mod control_characters;

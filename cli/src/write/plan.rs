@@ -14,6 +14,7 @@ use crate::client::Client;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::CommandError;
+use crate::facts::consequences;
 use crate::facts::plan::tables;
 use crate::response::decode;
 use crate::views::page::Page;
@@ -125,6 +126,20 @@ impl Planned {
     pub(crate) fn show_as_paragraph(&self, env: &mut Environment, view: PlanView<'_>) {
         self.show(env, view);
         env.console.out("\n");
+    }
+
+    /// Prints the tables, if there are any. With `--json`, their first rows are warnings too, because a program such as Ansible shows only
+    /// those.
+    pub(crate) fn show_with_warnings(&self, env: &mut Environment) {
+        if env.console.is_json() {
+            env.console.warn_of(&consequences::warnings(&self.plan));
+        }
+
+        match env.console.has_data {
+            _ if self.plan.is_empty() => {}
+            true => env.console.show_aside(|screen| self.render(screen, PlanView::default())),
+            false => self.show_as_paragraph(env, PlanView::default()),
+        }
     }
 
     pub(crate) fn render(&self, screen: Screen, view: PlanView<'_>) -> Page {

@@ -60,22 +60,15 @@ pub(crate) struct Established {
     pub(crate) address: String,
     /// The process that answered.
     pub(crate) incarnation: u64,
-    pub(crate) settings: HelloSettings,
-}
-
-/// Watches the settings that a hello carries, so that the owner of a connection can renew it when one changes. The watch must begin before
-/// the hello is sent. Otherwise a change during the handshake would reach the peer only with the next connection, which can be hours later.
-pub(crate) struct HelloSettings {
     pub(crate) advertise: watch::Receiver<Vec<String>>,
 }
 
-impl HelloSettings {
-    fn watch(shared: &Shared) -> HelloSettings {
-        let mut advertise = shared.options.advertise.clone();
-
-        advertise.mark_unchanged();
-        HelloSettings { advertise }
-    }
+/// Watches the addresses that a hello carries, so that the owner of a connection can renew it when they change. The watch must begin before
+/// the hello is sent. Otherwise a change during the handshake would reach the peer only with the next connection, which can be hours later.
+fn watch_addresses(shared: &Shared) -> watch::Receiver<Vec<String>> {
+    let mut advertise = shared.options.advertise.clone();
+    advertise.mark_unchanged();
+    advertise
 }
 
 /// Why there is no connection to a peer.
@@ -100,13 +93,13 @@ pub(crate) async fn connect(
     let mut rejected = None;
 
     for address in shared.addresses_of(peer.member) {
-        let settings = HelloSettings::watch(shared);
+        let advertise = watch_addresses(shared);
         let handshake = timeout(HANDSHAKE_TIMEOUT, handshake(shared, peer, &address, purpose)).await;
         let error = match handshake.unwrap_or(Err(HandshakeError::Timeout)) {
             Ok((connection, incarnation)) => {
                 shared.log_dedup.clear(&log_subject(peer));
                 *lock(&shared.way) = Some(Way::PeerPort);
-                return Ok(Established { connection, address, incarnation, settings });
+                return Ok(Established { connection, address, incarnation, advertise });
             }
             Err(error) => error,
         };
@@ -182,11 +175,11 @@ async fn entry_handshake(
     }
 
     let peer = shared.peers.get_or_add(member).ok_or(HandshakeError::Rejected(Rejection::Busy))?;
-    let settings = HelloSettings::watch(shared);
+    let advertise = watch_addresses(shared);
     let hello = Hello { sockets: Some(sockets), ..shared.hello(member, purpose) };
     let address = entry.to_string();
     match exchange_hellos(shared, &peer, &mut connection, hello, &address).await {
-        Ok(incarnation) => Ok((peer, Established { connection, address, incarnation, settings })),
+        Ok(incarnation) => Ok((peer, Established { connection, address, incarnation, advertise })),
         Err(error) => {
             note_failure(shared, &peer, &error).await;
             Err(error)

@@ -172,7 +172,7 @@ fn candidates(shared: &Shared, leaderless: Option<u64>) -> Vec<u64> {
 
 /// Follows a member until the connection ends.
 async fn follow(shared: &Shared, peer: &Peer, connected: Established, leaderless: &mut Leaderless) {
-    let Established { mut connection, address, incarnation, mut settings } = connected;
+    let Established { mut connection, address, incarnation, mut advertise } = connected;
     shared.incidents.remove(&Incident::Superseded);
     connection.use_for_replica(shared.options.replica_keepalive);
     tracing::info!("following member {:016x} at {address}", peer.member);
@@ -186,7 +186,7 @@ async fn follow(shared: &Shared, peer: &Peer, connected: Established, leaderless
     let reason = tokio::select! {
         reason = follow_until_end(shared, peer, &mut connection, leaderless) => reason,
         () = peer.replaced(incarnation) => "it has restarted".to_owned(),
-        Ok(()) = settings.advertise.changed() => "the address of this node has changed".to_owned(),
+        Ok(()) = advertise.changed() => "the address of this node has changed".to_owned(),
     };
 
     shared.raft.until_queued(|raft| raft.set_source(None)).await;

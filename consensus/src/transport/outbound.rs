@@ -5,11 +5,12 @@
 
 use std::{sync::Arc, time::Duration};
 
+use tokio::sync::watch;
 use tokio::time::{Instant, interval, sleep, timeout};
 
 use super::{
     backoff::{Backoff, random_fraction},
-    connect::{ConnectError, Established, HelloSettings, connect, log_failure},
+    connect::{ConnectError, Established, connect, log_failure},
     connection::{Connection, ConnectionError, FrameReader, FrameWriter},
     connection_status::OutboundState,
     peers::Peer,
@@ -173,12 +174,12 @@ async fn send_or_fail(shared: &Shared, peer: &Peer, connected: Result<Establishe
 }
 
 async fn send(shared: &Shared, peer: &Peer, established: Established) -> Attempt {
-    let Established { mut connection, address, incarnation, settings } = established;
+    let Established { mut connection, address, incarnation, advertise } = established;
     tracing::info!("connected to member {:016x} at {address}", peer.member);
     peer.set_state(OutboundState::Connected { address: address.clone() });
 
     let start = Instant::now();
-    let ended = send_until_end(shared, peer, &mut connection, incarnation, settings).await;
+    let ended = send_until_end(shared, peer, &mut connection, incarnation, advertise).await;
     peer.set_state(OutboundState::Connecting { failure: None });
     // The last messages may be lost.
     shared.raft.unreachable(peer.member);
@@ -202,7 +203,7 @@ async fn send_until_end(
     peer: &Peer,
     connection: &mut Connection,
     incarnation: u64,
-    mut settings: HelloSettings,
+    mut advertise: watch::Receiver<Vec<String>>,
 ) -> Ended {
     tokio::select! {
         ended = receive_rejection(&mut connection.reader) => ended,
@@ -210,7 +211,7 @@ async fn send_until_end(
         () = peer.replaced(incarnation) => Ended::Restarted,
 
         // The next hello has the new addresses of this member.
-        Ok(()) = settings.advertise.changed() => Ended::Outdated,
+        Ok(()) = advertise.changed() => Ended::Outdated,
     }
 }
 

@@ -304,7 +304,6 @@ impl List {
         let host = earlier.and_then(only_host);
         let is_standalone = self.is_standalone || earlier.is_some_and(is_standalone);
 
-        // An older cluster needs several revisions, so an entry must be in its new part before it leaves the old one.
         for (key, nets) in keys.iter().zip(contents).rev() {
             let old = stored.iter().find(|old| old.key() == *key);
             if old.is_none() && source.get(key)?.is_some_and(|set| set.meta().labels.get(LIST) != Some(name))

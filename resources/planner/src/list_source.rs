@@ -123,10 +123,9 @@ pub fn acceptance(list: &str) -> Message {
     command(["refresh", list, "--accept"])
 }
 
-/// The ListSource of a list. It lists the kind instead of getting the object, because that also works with a node that is older than the
-/// kind.
+/// The ListSource of a list.
 pub(crate) fn find(source: &dyn Source, list: &str) -> Result<Option<ListSource>, PlanError> {
-    match source.list(Kind::ListSource, "")?.into_iter().find(|object| object.meta().name == list) {
+    match source.get(&ResourceKey::global(Kind::ListSource, list))? {
         Some(AnyResource::ListSource(found)) => Ok(Some(found)),
         _ => Ok(None),
     }

@@ -19,15 +19,6 @@ use crate::plan::ObjectPlan;
 use crate::request::{Defaults, Request};
 use crate::source::{PlanError, Source, as_endpoint};
 
-/// The change that enforces a suggested policy.
-#[derive(Debug)]
-pub struct Enforcement {
-    /// The objects for one trial.
-    pub plan: ObjectPlan,
-    /// What the plan stores as a policy. `None` if commands express all rules.
-    pub rest: Option<GlobalNetworkPolicy>,
-}
-
 /// Writes suggested rules as `allow` does.
 struct RuleWriter<'a> {
     source: &'a dyn Source,
@@ -35,47 +26,44 @@ struct RuleWriter<'a> {
     now: Time,
 }
 
-impl Enforcement {
-    /// Plans the change. The selector of `suggested` is that of the `hosts`.
-    pub fn new(
-        source: &dyn Source,
-        hosts: &Peers,
-        suggested: &GlobalNetworkPolicy,
-        now: Time,
-    ) -> Result<Enforcement, PlanError> {
-        let endpoints = selected_endpoints(source, &suggested.spec)?;
+/// Plans the change that enforces a suggested policy, for one trial. The selector of `suggested` is that of the `hosts`.
+pub fn enforce(
+    source: &dyn Source,
+    hosts: &Peers,
+    suggested: &GlobalNetworkPolicy,
+    now: Time,
+) -> Result<ObjectPlan, PlanError> {
+    let endpoints = selected_endpoints(source, &suggested.spec)?;
 
-        let writer = RuleWriter { source, hosts, now };
-        let mut plan = ObjectPlan::default();
-        let mut rest = suggested.clone();
-        rest.spec.ingress = writer.write_all(&suggested.spec.ingress, PolicyType::Ingress, &mut plan)?;
-        rest.spec.egress = writer.write_all(&suggested.spec.egress, PolicyType::Egress, &mut plan)?;
+    let writer = RuleWriter { source, hosts, now };
+    let mut plan = ObjectPlan::default();
+    let mut rest = suggested.clone();
+    rest.spec.ingress = writer.write_all(&suggested.spec.ingress, PolicyType::Ingress, &mut plan)?;
+    rest.spec.egress = writer.write_all(&suggested.spec.egress, PolicyType::Egress, &mut plan)?;
 
-        // The trial also needs room for the endpoints and the policy.
-        if plan.is_change() && plan.changes().count() + endpoints.len() >= OBJECTS_MAX {
-            plan = ObjectPlan::default();
-            rest = suggested.clone();
-            let message = format!(
-                "a trial has room for only {OBJECTS_MAX} objects, so these rules become one policy, which `export` and `sync` do not \
+    // The trial also needs room for the endpoints and the policy.
+    if plan.is_change() && plan.changes().count() + endpoints.len() >= OBJECTS_MAX {
+        plan = ObjectPlan::default();
+        rest = suggested.clone();
+        let message = format!(
+            "a trial has room for only {OBJECTS_MAX} objects, so these rules become one policy, which `export` and `sync` do not \
                  cover; `suggest --commands` prints them as lines for a rules file"
-            );
-            plan.warn(WarningReason::Other, message);
-        }
-
-        // At an endpoint of the user, the policy also closes a direction without any rule, which a profile would leave open.
-        let are_all_protected =
-            endpoints.iter().filter_map(as_endpoint).all(|endpoint| endpoint.is_protected());
-        let has_rules = !rest.spec.ingress.is_empty() || !rest.spec.egress.is_empty();
-        let is_needed = has_rules || !are_all_protected;
-        replace_earlier(source, &rest, is_needed, &mut plan)?;
-
-        for endpoint in &endpoints {
-            let mut enforced = endpoint.clone();
-            end_observation(&mut enforced.meta_mut().labels);
-            plan.put(enforced, Some(endpoint));
-        }
-        Ok(Enforcement { plan, rest: is_needed.then_some(rest) })
+        );
+        plan.warn(WarningReason::Other, message);
     }
+
+    // At an endpoint of the user, the policy also closes a direction without any rule, which a profile would leave open.
+    let are_all_protected = endpoints.iter().filter_map(as_endpoint).all(|endpoint| endpoint.is_protected());
+    let has_rules = !rest.spec.ingress.is_empty() || !rest.spec.egress.is_empty();
+    let is_needed = has_rules || !are_all_protected;
+    replace_earlier(source, &rest, is_needed, &mut plan)?;
+
+    for endpoint in &endpoints {
+        let mut enforced = endpoint.clone();
+        end_observation(&mut enforced.meta_mut().labels);
+        plan.put(enforced, Some(endpoint));
+    }
+    Ok(plan)
 }
 
 impl RuleWriter<'_> {
@@ -200,9 +188,8 @@ mod tests {
         /// The commands that begin, and the other objects that change.
         fn enforce(&self, ingress: Value, egress: Value) -> Vec<String> {
             let policy = suggested(ingress, egress);
-            let enforcement =
-                Enforcement::new(self, &Peers::host("db1".to_owned()), &policy, Time(0)).unwrap();
-            let difference = as_command::difference(&enforcement.plan, Time(0));
+            let plan = enforce(self, &Peers::host("db1".to_owned()), &policy, Time(0)).unwrap();
+            let difference = as_command::difference(&plan, Time(0));
             let mut lines = Vec::from_iter(difference.iter().map(ToString::to_string));
             lines.retain(|line| !line.starts_with("- protect"));
             lines

@@ -125,7 +125,7 @@ fn plan_unattended(source: &dyn Source, node: Node, protect: &mut Protect) -> Re
     node.meta_mut().labels.extend(protect.labels.clone());
 
     protect.is_join = true;
-    // An older version reports no ports.
+    // A host without an SSH server reports no ports.
     if protect.ssh_ports.is_empty() {
         protect.ssh_ports = stored.configuration(&host).map(Ssh::of).unwrap_or_default().ports;
         protect.ssh_ports.insert(SSH_PORT);

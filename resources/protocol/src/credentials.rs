@@ -144,7 +144,7 @@ pub enum CredentialKind {
 pub struct CredentialInfo {
     /// The id for its revocation.
     pub id: String,
-    /// Older nodes list only tokens, and omit this.
+    /// Whether it is a certificate or a bearer token.
     pub kind: Option<CredentialKind>,
     /// The name of its user.
     pub user: String,

@@ -1,5 +1,4 @@
-//! The results of `snapshot status` and `snapshot restore`, which work on files and not through the API. The output for a pipe lists the
-//! fields in the order of their declaration.
+//! The results of `snapshot status` and `snapshot restore`, which work on files and not through the API.
 
 use serde::Serialize;
 
@@ -7,7 +6,7 @@ use serde::Serialize;
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SnapshotSummary {
-    /// The fields that the text for a pipe has.
+    /// The file itself.
     #[serde(flatten)]
     pub file: SnapshotFile,
     /// The time of its newest change.
@@ -55,7 +54,7 @@ pub struct Restored {
     pub records: u64,
     /// What has happened to the certificate authority.
     pub authority: String,
-    /// Whether the certificate authority was replaced. A pipe gets only the text above.
+    /// Whether the certificate authority was replaced.
     #[serde(skip)]
     pub has_new_authority: bool,
     /// What has happened to the tokens.

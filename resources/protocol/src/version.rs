@@ -14,12 +14,17 @@ pub fn check(who: &str, version: &str) -> Result<(), String> {
     Err(format!("{who} has version {version}, which is too old; upgrade it to {major}.{minor}.0 or later"))
 }
 
-#[test]
-fn only_versions_before_the_oldest_are_refused() {
-    for version in ["0.7.0", "0.8.0-rc1", "0.10.2", "1.0.0"] {
-        assert_eq!(check("the node", version), Ok(()));
-    }
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-    let refusal = "the node has version 0.6.0, which is too old; upgrade it to 0.7.0 or later";
-    assert_eq!(check("the node", "0.6.0"), Err(refusal.to_owned()));
+    #[test]
+    fn only_versions_before_the_oldest_are_refused() {
+        for version in ["0.7.0", "0.8.0-rc1", "0.10.2", "1.0.0"] {
+            assert_eq!(check("the node", version), Ok(()));
+        }
+
+        let refusal = "the node has version 0.6.0, which is too old; upgrade it to 0.7.0 or later";
+        assert_eq!(check("the node", "0.6.0"), Err(refusal.to_owned()));
+    }
 }

@@ -270,13 +270,12 @@ impl MissingModule {
 }
 
 impl LostChanges {
-    /// The message for the host that keeps its last rules. `opens` is empty in the report of 0.5.0.
+    /// The message for the host that keeps its last rules.
     pub fn message(&self) -> Message {
-        let opens = if self.opens.is_empty() { "unknown ports" } else { &self.opens };
         let effect = if self.closes_ssh {
             Message::from("close SSH for some clients. ")
         } else {
-            Message::from("allow").then(format!(": {opens}. "))
+            Message::from(format!("allow: {}. ", self.opens))
         };
 
         let problem = Message::from("the host")

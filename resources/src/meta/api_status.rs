@@ -267,7 +267,7 @@ impl Status {
         let mut status =
             Status::failure(404, Reason::NotFound, "the server could not find the requested resource");
         status.details = Some(StatusDetails::default());
-        status.with_cause(FailureCause::UnknownPath)
+        status
     }
 
     /// The path does not support this method.

@@ -59,8 +59,7 @@ string_enum! {
         RoleLacksRight,
         /// Calico refuses this operation too, and the reason is its complete message.
         Unsupported,
-        /// The node does not know the path of the request.
-        UnknownPath,
+
         /// The object has a field that its kind lacks.
         UnknownField,
         /// The tier of a policy does not exist.

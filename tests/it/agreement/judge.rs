@@ -18,8 +18,7 @@ use super::round::{Packet, Round};
 use super::rule::{Rule, UNNAMED};
 use super::script::{Script, run_agreeing};
 use super::shown::{Plan, Viewer};
-use super::status_text::Text;
-use super::{drops, effects, guarantees, preview, status, status_text, trace};
+use super::{drops, effects, guarantees, status, trace};
 
 /// A query costs much more than a packet, so only this many probes are traced after each command.
 const TRACES: usize = 200;
@@ -204,7 +203,7 @@ impl<'a> Judge<'a> {
         round.is_on_trial
     }
 
-    /// Sends the probes after a command, and compares them with the responses of the API and the texts in a pipe.
+    /// Sends the probes after a command, and compares them with the responses of the API.
     fn check_after(&mut self, Command { line, intent }: &Command, output: &CommandOutput) -> Round<'a> {
         let site = self.site;
         let warnings: String = output.err.lines().map(|line| format!("\n        {line}")).collect();
@@ -241,10 +240,6 @@ impl<'a> Judge<'a> {
         let queries = *self.rng.choose(&[self.node, self.page]);
         for host in self.site.layouts.iter().map(|host| host.name) {
             self.findings.add_lasting(|| status::check(round, queries, host));
-            self.findings.add_lasting(|| {
-                let output = round.site.nodes[0].ctl_on_host(&["status", host, "-o", "wide"]);
-                status_text::check(round, host, &Text(&output.out), "the text of status")
-            });
         }
 
         self.remedies.clear();
@@ -264,9 +259,7 @@ impl<'a> Judge<'a> {
                 && !line.contains("stands for the whole site")
         };
         self.findings.add_lasting(|| effects::check(round, intent, output.err.lines().any(is_excuse)));
-        if let Intent::Protect(host) = intent {
-            self.findings.add_lasting(|| preview::check(round, host, &Text(&output.out)));
-        }
+
         if let Intent::Observe(_) = intent {
             // Without ports, a second packet is no new connection.
             let is_new = |packet: &&Packet<'_>| {

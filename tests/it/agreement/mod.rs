@@ -1,9 +1,9 @@
 //! What the product says about a host must be what its packets do.
 //!
 //! Each test runs random [`commands`] on one kind of typical host, and sends all its probes after each of them ([`judge`]). The packets
-//! are compared with the [`preview`], [`status`], [`trace`] and [`drops`], also through the server of the web page, with the
+//! are compared with [`status`], [`trace`] and [`drops`], also through the server of the web page, with the
 //! [`effects`] that the command states, and with the [`guarantees`] of the README. None of these evaluates policy.
-//! [`shown`] does the same for the views on a terminal.
+//! [`shown`] does the same for the views.
 //!
 //! Random commands reach a given form only by chance. So each test first runs its share of the [`lists`] and the [`pairs`], for which
 //! the seed chooses only the values and the order.
@@ -25,14 +25,12 @@ mod lists;
 mod nat;
 mod other_tables;
 mod pairs;
-mod preview;
 mod queries;
 mod round;
 mod rule;
 mod script;
 mod shown;
 mod status;
-mod status_text;
 mod trace;
 mod translation;
 

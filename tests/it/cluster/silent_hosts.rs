@@ -78,7 +78,8 @@ fn commands_name_a_silent_host_if_they_concern_it() {
     let imported = ctl::run(&mut import, policy);
     assert!(imported.code == 0 && imported.err.contains(SILENT), "{imported:?}");
 
-    let result: Value = serde_json::from_str(&script(node, "block 192.0.2.3 --json").success()).expect("JSON");
+    let result: Value =
+        serde_json::from_str(&script(node, "block 192.0.2.3 --json").success()).expect("JSON");
     assert!(result["notInForce"].to_string().contains(SILENT), "{result}");
 
     cluster.nodes[2].run();

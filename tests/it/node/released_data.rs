@@ -81,7 +81,9 @@ fn migration_continues_after_a_crash_before_each_step() {
             node.set_environment("APPLIANCE_FAULT", &format!("crash-before:{step}"));
             node.spawn();
         }
-        eventually_true(&format!("the leader to crash before {step}"), || nodes.iter_mut().any(Node::has_ended));
+        eventually_true(&format!("the leader to crash before {step}"), || {
+            nodes.iter_mut().any(Node::has_ended)
+        });
         for node in nodes.iter_mut() {
             node.kill();
             node.unset_environment("APPLIANCE_FAULT");

@@ -30,7 +30,8 @@ fn reference_pages_are_current() {
 
     let existing = markdown_files(Path::new(FOLDER));
     // The page of the JSON needs running nodes, so `tests/it/docs/json_page` generates it.
-let unknown: Vec<_> = existing.iter().filter(|file| !pages.contains_key(*file) && **file != path("json")).collect();
+    let unknown: Vec<_> =
+        existing.iter().filter(|file| !pages.contains_key(*file) && **file != path("json")).collect();
     assert!(unknown.is_empty(), "no kind has these pages, delete them: {unknown:#?}");
 
     for (path, text) in pages {

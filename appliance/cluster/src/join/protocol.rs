@@ -18,8 +18,7 @@ use crate::records::{JOIN_PROTOCOL, MemberId, MemberRecord};
 /// The path of the request.
 pub const PATH: &str = "/cluster/join";
 
-/// The path at which the same request gets a [`JoinPreview`] and changes nothing. A query parameter would not do, because an older member
-/// would ignore it and add the node.
+/// The path at which the same request gets a [`JoinPreview`] and changes nothing.
 pub const PREVIEW_PATH: &str = "/cluster/join-preview";
 
 /// Maximum size of the response with a `JoinPreview`.

@@ -5,6 +5,7 @@
 use appliance_storage::{Author, Compare, Key, Revision};
 
 use crate::members::cluster_handle::ClusterHandle;
+use crate::records::feature_level::of_cluster;
 use crate::records::feature_level::{LevelRecord, level_of, supported};
 use crate::records::record_store::{self, RecordStoreError, TxnResult};
 use crate::records::{FEATURE_LEVEL, MEMBERS, MemberId, Other, author};
@@ -15,7 +16,7 @@ const ATTEMPTS: usize = 3;
 
 /// Raises the level to what all members support. The leader calls this every few seconds.
 pub async fn follow_members(cluster: &ClusterHandle) -> Result<(), RecordStoreError> {
-    if cluster.records.has_level(supported())? {
+    if of_cluster(cluster.records.reader())? >= supported() {
         return Ok(());
     }
     for _ in 0..ATTEMPTS {

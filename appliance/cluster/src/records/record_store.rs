@@ -15,7 +15,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::records::proposal::{self, WhenBusy};
-use crate::records::{self, MemberId, MemberRecord, RecordError, RemovedRecord, feature_level};
+use crate::records::{self, MemberId, MemberRecord, RecordError, RemovedRecord};
 
 /// Why a record could not be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -196,11 +196,6 @@ impl RecordStore {
         removed.compact_sort_by_key(|tombstone| (tombstone.revision, tombstone.value.at));
 
         Ok(removed.into_iter().map(|tombstone| (tombstone.value.name.clone(), tombstone)).collect_map())
-    }
-
-    /// Whether the cluster has this feature level, in the state of this member.
-    pub fn has_level(&self, level: u32) -> Result<bool, RecordStoreError> {
-        Ok(feature_level::of_cluster(&self.reader)? >= level)
     }
 
     /// The records of the voters and learners, as this node has them.

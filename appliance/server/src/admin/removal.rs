@@ -32,7 +32,9 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let cluster = api.cluster();
     let author = call.author()?;
     cluster.records.catch_up().await?;
-    check(&request)?;
+    if request.hosts.is_empty() && request.labels.is_empty() && request.silent_for_seconds.is_none() {
+        return Err(Status::bad_request("the request needs hosts, labels or silentForSeconds").into());
+    }
 
     let mut removed = Removed::default();
     let mut records = Vec::new();
@@ -127,14 +129,6 @@ fn first_batch<'a>(hosts: &'a [MemberRecord], objects: &Objects) -> &'a [MemberR
     });
 
     &hosts[..fitting.count().max(1).min(hosts.len())]
-}
-
-fn check(request: &Removal) -> Result<(), ApiError> {
-    if request.hosts.is_empty() && request.labels.is_empty() && request.silent_for_seconds.is_none() {
-        return Err(Status::bad_request("the request needs hosts, labels or silentForSeconds").into());
-    }
-
-    Ok(())
 }
 
 /// The hosts that meet all conditions, in the order of their names.

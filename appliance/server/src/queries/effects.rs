@@ -74,10 +74,10 @@ impl Baseline {
 
 /// The warnings about the join of a host, which is stored already. There are none if the history no longer has it.
 pub(crate) async fn of_join(registry: &Registry, host: &str) -> Result<Vec<CommandWarning>, ApiError> {
-    let Some(join) = registry.expand_join(host)? else { return Ok(Vec::new()) };
+    let Some((before, after)) = registry.expand_join(host)? else { return Ok(Vec::new()) };
 
-    let baseline = Baseline::read(registry, join.undone, prepared::now(registry.reader())).await;
-    Ok(baseline.warnings(Change::of_join(join.changes)).await)
+    let baseline = Baseline::read(registry, before, prepared::now(registry.reader())).await;
+    Ok(baseline.warnings(Change::of_join(after)).await)
 }
 
 #[cfg(test)]

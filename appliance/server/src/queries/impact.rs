@@ -67,10 +67,7 @@ pub(crate) async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     if flags.plan == WantedPlan::Only {
         Box::pin(only_plan(api, call, change, flags)).await
     } else if call.ctl_version() == Some(CTL_WITH_VERDICT_LISTS) {
-        Err(Status::bad_request(
-            "this form of --impact needs a newer `appliance` command; upgrade it, or add -o pretty",
-        )
-        .into())
+        Err(Status::bad_request("this preview needs a newer `appliance` command; upgrade it").into())
     } else {
         Box::pin(all_parts(api, call, change, flags)).await
     }
@@ -100,7 +97,7 @@ async fn only_plan(api: &Api, call: &Call<'_>, change: ExpandedChange, flags: Im
     let (answers, tests) =
         tokio::try_join!(asked.ask(api, call, &change, revision), broken_tests(states.clone()))?;
 
-    let plan = plan::make(api, call, &change, states, answers, flags).await?;
+    let plan = plan::make(api, call, states, answers, flags).await?;
     queries::created(ImpactRequest::KIND, &PlanStatus { plan, tests })
 }
 
@@ -132,7 +129,7 @@ async fn all_parts(api: &Api, call: &Call<'_>, change: ExpandedChange, flags: Im
         flows: traffic::for_response(api, call, answers.flows.clone(), states.after.clone()).await?,
         tests,
         needs_trial,
-        plan: plan::make(api, call, &change, states, answers, flags).await?,
+        plan: plan::make(api, call, states, answers, flags).await?,
     };
     queries::created(ImpactRequest::KIND, &status)
 }
@@ -143,9 +140,7 @@ impl PreparedChange {
 
         // Refuse the deletion of an object that does not exist.
         for (key, object) in &change.changes {
-            let exists = stored.records.contains_key(key)
-                || change.ended_bans.contains_key(key)
-                || change.undone.contains_key(key);
+            let exists = stored.records.contains_key(key) || change.ended_bans.contains_key(key);
             if object.is_none() && !exists {
                 return Err(Status::not_found(key.kind, &key.name).into());
             }

@@ -32,7 +32,6 @@ use crate::environment::Environment;
 use crate::environment::offline::StoppedChange;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
-use crate::output::closed_ports;
 use crate::response::decode;
 use crate::services::nfs;
 use crate::views::words::many;
@@ -111,10 +110,10 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
     }
     let checked = untried.pass(env, consent)?;
 
-    // Join. The ports of the host are listed first, to report afterwards what the join has closed.
+    // Join. The ports of the host are listed first, for the warning about NFS.
     env.console.err(format!("Joining the cluster at {}\n", request.address));
     let activity = client.progress().begin("waiting until the cluster accepts this host");
-    let before = own_exposure(&client).await.ok();
+    let before = own_exposure(&client).await;
     let mut switched = post(&client, &checked, &request).await?;
     if (keep_rules || discard) && !switched.summary.is_empty() {
         env.console.err(switched.summary.clone().then("\n"));
@@ -161,8 +160,7 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
         );
     }
     if is_new_member {
-        let has_shown_plan = untried.is_complete && !env.console.is_json();
-        report_effect(env, &client, name, before.as_ref(), has_shown_plan).await;
+        report_effect(env, &client, name, before.as_ref(), untried.is_complete).await;
     }
     Ok(ExitStatus::Success)
 }
@@ -242,8 +240,11 @@ async fn report_effect(
     env.console.omits_plan_warnings = has_shown_plan;
 
     if !has_shown_plan {
-        warn_of_closed_ports(env, client, before).await;
-    } else if let Some(warning) = before.and_then(|before| nfs::warning(before, |_| true)) {
+        env.console.warn(
+            Message::from("the join may have closed listening ports; ").mention("status").then(" lists them"),
+        );
+    }
+    if let Some(warning) = before.and_then(|before| nfs::warning(before, |_| true)) {
         env.console.warn(warning);
     }
     warn_of_labels(env, client, host).await;
@@ -257,31 +258,10 @@ async fn warn_of_labels(env: &mut Environment, client: &Client, host: &str) {
     }
 }
 
-/// Warns of the listening ports that the join has closed. The host has joined already, so a failed query is only a warning.
-async fn warn_of_closed_ports(env: &mut Environment, client: &Client, before: Option<&HostExposure>) {
-    match own_exposure(client).await {
-        Ok(after) => {
-            if let Some(warning) = closed_ports::warning(before, &after) {
-                env.console.warn_with_reason(WarningReason::ClosesMore, &warning);
-            }
-        }
-        Err(why) => env.console.warn(
-            Message::from("cannot check whether the join has closed listening ports: ")
-                .then(why.message)
-                .then("; ")
-                .mention("status")
-                .then(" lists them"),
-        ),
-    }
-}
+async fn own_exposure(client: &Client) -> Option<HostExposure> {
+    let response = timeout(EXPOSURE_TIMEOUT, client.query(&ExposureRequest::default())).await.ok()?.ok()?;
 
-async fn own_exposure(client: &Client) -> Result<HostExposure, CommandError> {
-    let Ok(response) = timeout(EXPOSURE_TIMEOUT, client.query(&ExposureRequest::default())).await else {
-        return Err("the node does not respond in time".into());
-    };
-
-    let host = response?.hosts.into_iter().find(|host| host.answered);
-    host.ok_or_else(|| "the node has not listed its ports".into())
+    response.hosts.into_iter().find(|host| host.answered)
 }
 
 /// Waits until the host enforces the rules of the cluster. Fails early if the host keeps its last rules.

@@ -43,7 +43,12 @@ pub(crate) async fn run(args: &OutputFlag, env: &mut Environment) -> Result<Exit
     }
 
     let (now, clock) = (env.now, env.clock());
-    let (problems, uncovered) = examine(&client, &status, &[], clock).await;
+    let (problems, mut uncovered) = examine(&client, &status, &[], clock).await;
+    let shown = env.console.screen().detail(format != OutputFormat::Table).limit(NOTES_MAX);
+    if uncovered.len() > shown {
+        let more = uncovered.split_off(shown).len();
+        uncovered.push(format!("{more} more; -o wide lists all").into());
+    }
     let mut notes = [Message::all_received(&status.note_parts, &status.notes), uncovered].concat();
     notes.retain(|note| !note.to_string().is_empty());
     notes.extend(findings::of_sites(&status));
@@ -119,7 +124,7 @@ pub(crate) async fn examine(
     problems.extend(findings::of_reports(status, &reports, clock.now));
     problems.extend(stopped_rules(status).map(|text| Problem::of_cluster(ProblemKind::StoppedRule, text)));
 
-    (problems, limited(reports.iter().filter_map(node_reports::uncovered)))
+    (problems, reports.iter().filter_map(node_reports::uncovered).map(Message::from).collect())
 }
 
 /// The problems for JSON. A problem of several hosts has one item for each of them.
@@ -174,16 +179,6 @@ async fn read_reports(client: &Client, status: &ClusterStatus) -> (Vec<NodeRepor
 
     refused.extend(unreported_endpoints(&endpoints, &status.members));
     (reports, node_reports::problems(&refused, status))
-}
-
-fn limited(lines: impl IntoIterator<Item = impl Into<Message>>) -> Vec<Message> {
-    let mut lines = Vec::from_iter(lines.into_iter().map(Into::into));
-    if lines.len() > NOTES_MAX {
-        let more = lines.len() - NOTES_MAX;
-        lines.truncate(NOTES_MAX);
-        lines.push(Message::from(format!("{more} more; to see them all: ")).ctl("get nodereport -o yaml"));
-    }
-    lines
 }
 
 struct BestStatus {

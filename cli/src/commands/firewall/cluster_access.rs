@@ -9,7 +9,6 @@ use super::send::PendingCommand;
 use crate::args::firewall::ClusterAccess;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-use crate::views::plan::PlanView;
 
 pub(super) fn spec(args: &ClusterAccess) -> ClusterPortsSpec {
     ClusterPortsSpec { from: args.from.clone() }
@@ -20,13 +19,9 @@ pub(crate) async fn run(args: &ClusterAccess, env: &mut Environment) -> Result<E
         PendingCommand::new(env, CommandSpec { cluster_access: Some(spec(args)), ..CommandSpec::default() })?;
     let is_change = command.preview().await?.changed == Some(true);
 
-    // There is no plan in a pipe, if nothing changes, or if the node cannot calculate one. With `-o`, the objects take its place.
-    let prints_objects = args.change.objects().is_some();
-    let plan = if prints_objects { None } else { command.plan(env, args.change.is_wide()).await };
-    if let Some(plan) = plan {
-        plan.show_as_paragraph(env, PlanView::default());
-    } else if is_change && !args.change.impact {
-        command.warn_of_lost_access(env).await;
+    env.console.has_data = args.change.objects().is_some();
+    if let Some(planned) = command.plan(env, args.change.is_wide()).await {
+        planned.show_with_warnings(env);
     }
 
     let needs_consent = is_change && env.interactive && !args.yes && !args.change.is_dry_run();

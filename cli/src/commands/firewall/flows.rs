@@ -6,8 +6,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use appliance_analysis::traffic::{Decision, Direction, Filter, Flow, Key, Outcome};
-use appliance_protocol::queries::traffic::{TrafficRequest, TrafficStatus};
-use appliance_protocol::request::Request;
+use appliance_protocol::queries::traffic::TrafficRequest;
 use appliance_resources::yaml;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
@@ -23,7 +22,6 @@ use crate::exit::{CommandError, ExitStatus};
 use crate::facts::clock::Clock;
 use crate::fleet;
 use crate::output::{first_names, printable};
-use crate::response::decode;
 use crate::views::flows::{self as view, Wanted};
 use crate::views::page::Page;
 
@@ -105,8 +103,7 @@ async fn run(
     }
 
     request.flags.advice = true;
-    let answer = stored::query(&client, &request.with_json_response()).await?;
-    let mut status: TrafficStatus = decode(&answer)?;
+    let mut status = stored::query(&client, &request).await?;
     let advised =
         status.traffic.flows.iter().filter(|flow| flow.description.remedy.is_some() && !flow.is_scan);
     let random =
@@ -121,7 +118,7 @@ async fn run(
 
     env.console.print(
         args.format.output,
-        || answer,
+        || json!(status),
         |screen| match status.hosts {
             0 => Page::new(screen),
             _ => view::render(screen, &status.traffic, &wanted),

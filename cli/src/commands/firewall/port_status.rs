@@ -14,6 +14,7 @@ use crate::exit::{CommandError, ExitStatus};
 use crate::facts::detail::Detail;
 use crate::facts::host;
 use crate::facts::port_rows::{self, PortRow};
+use crate::facts::reason::Reason;
 use crate::{fleet, views};
 
 /// Divides the arguments into those for hosts, and the port. A host keeps its name, even if that is `redis` or `80`.
@@ -111,6 +112,8 @@ fn rows(host: &HostExposure, port: PortFilter, detail: Detail) -> Vec<PortRow<'_
 pub(super) fn as_data(host: &HostExposure, row: &PortRow<'_>) -> Value {
     let reasons = Vec::from_iter(row.reasons.iter().map(|reason| &reason.text));
 
+    let details = |reason: &Reason| json!({"comment": reason.comment, "until": reason.end.map(|end| end.to_string()), "problem": reason.problem, "drops": reason.drops});
+
     // Each of these can make the row wrong.
     let doubts = host.access.iter().flat_map(port_rows::doubts).map(ToString::to_string);
     let problems = Vec::from_iter(host::all_problems(host).iter().map(ToString::to_string).chain(doubts));
@@ -122,6 +125,8 @@ pub(super) fn as_data(host: &HostExposure, row: &PortRow<'_>) -> Value {
         "state": row.state,
         "openTo": row.clients,
         "reasons": reasons,
+    "reasonDetails": Vec::from_iter(row.reasons.iter().map(details)),
+    "remarks": host.remarks,
         "problems": problems,
     })
 }

@@ -19,7 +19,6 @@ use crate::client::Client;
 use crate::client::api_path::{collection_path, object_path, with_query};
 use crate::commands::past;
 use crate::commands::stored;
-use crate::error::ClientError;
 use crate::exit::CommandError;
 use crate::response::decode;
 
@@ -135,13 +134,13 @@ impl Read {
             Read::Object(key) => Ok(Vec::from_iter(stored::find(client, key).await?)),
             Read::List(kind, labels) => {
                 let path = with_query(&collection_path(*kind, None), &[("labelSelector", Some(labels))]);
-                items(*kind, client.get(&path).await)
+                stored::items(*kind, client.get(&path).await?)
             }
             Read::NodesAt(revision) => match past::list_at(client, Kind::Node, None, *revision, &[]).await {
                 // The history keeps policy for longer than Nodes. Without the old Nodes, all hosts stay protected, which errs on the safe
                 // side.
                 Err(error) if error.is_expired() => Ok(Vec::new()),
-                list => items(Kind::Node, list),
+                list => stored::items(Kind::Node, list?),
             },
         }
     }
@@ -165,15 +164,7 @@ pub(crate) async fn read_past(client: &Client, rollback: &Rollback) -> Result<Pa
     for (kind, name) in lists {
         let list =
             past::list_at(client, kind, None, rollback.revision, &[("fieldSelector", name.as_deref())]).await;
-        history.objects.extend(items(kind, list)?);
+        history.objects.extend(stored::items(kind, list?)?);
     }
     Ok(history)
-}
-
-/// Decodes the response to a list. A 404 is an empty list, because a node that does not know a kind has no such objects.
-fn items(kind: Kind, list: Result<serde_json::Value, ClientError>) -> Result<Vec<AnyResource>, CommandError> {
-    match list {
-        Err(ClientError::Api(error)) if error.code == 404 => Ok(Vec::new()),
-        list => stored::items(kind, list?),
-    }
 }

@@ -21,7 +21,6 @@ use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::facts::clock::Clock;
-use crate::facts::consequences;
 use crate::facts::lagging::{Intent, NotInForce};
 use crate::views::change::Made;
 use crate::write::change::{self, Change};
@@ -160,17 +159,6 @@ impl PendingCommand {
         let planned = self.plan_request(changes, is_wide).for_view(env, &self.client).await;
         self.has_plan = planned.is_some();
         planned
-    }
-
-    /// Warns of the clients that lose access, where no plan can be printed. An error of the dry run is left to the write.
-    pub(super) async fn warn_of_lost_access(&mut self, env: &mut Environment) {
-        let Ok(changes) = self.changes().await else { return };
-
-        if let Ok(planned) = PlanRequest::of(changes).fetch(&self.client).await
-            && planned.plan.takes_access()
-        {
-            env.console.warn_of(&consequences::warnings(&planned.plan));
-        }
     }
 
     fn plan_request(&self, changes: Vec<Change>, is_wide: bool) -> PlanRequest {

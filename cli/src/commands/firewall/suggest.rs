@@ -9,7 +9,7 @@ use appliance_planner::as_command;
 use appliance_planner::peers::Peers;
 use appliance_planner::plan::ObjectPlan;
 use appliance_planner::rule_command::RuleCommand;
-use appliance_planner::suggested_policy::Enforcement;
+use appliance_planner::suggested_policy;
 use appliance_planner::text::{quoted_words, slug};
 use appliance_protocol::queries::traffic::{Suggestion, SuggestionFlags, SuggestionRequest};
 use appliance_resources::expiry::Time;
@@ -102,10 +102,11 @@ pub(crate) async fn run(args: &Suggest, env: &mut Environment) -> Result<ExitSta
     }
 
     let now = Time::from(env.now);
-    let enforcement =
-        RemoteSource::calculate(&client, |source| Enforcement::new(source, &to, &policy, now)).await?;
+    let plan =
+        RemoteSource::calculate(&client, |source| suggested_policy::enforce(source, &to, &policy, now))
+            .await?;
     env.console.show(page);
-    enforce(args, env, &suggestion, &enforcement.plan).await
+    enforce(args, env, &suggestion, &plan).await
 }
 
 /// The single ports that the suggestion opens, on each of its hosts.

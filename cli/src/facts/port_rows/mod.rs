@@ -112,7 +112,7 @@ pub(crate) fn of_port(host: &HostExposure, protocol: u8, port: u16, detail: Deta
         if is_for_all_others(source) && source.target.at.is_all() {
             row.port = name.to_string();
         } else if is_for_all_others(source) && reader.forwards.in_row(source).next().is_some() {
-            row.port = reader.text(&Target { ports: name.clone(), ..source.target.clone() });
+            row.port = reader.detail.text(&Target { ports: name.clone(), ..source.target.clone() });
         }
         rows.push(row);
     }
@@ -209,7 +209,7 @@ impl<'a> Reader<'a> {
     fn row(&self, row: &'a AccessRow) -> PortRow<'a> {
         let target = &row.target;
 
-        let mut port = self.text(target);
+        let mut port = self.detail.text(target);
         if target.way == Way::Forwarded && target.at.is_all() {
             port += " to other addresses";
         }
@@ -231,12 +231,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn text(&self, value: &impl std::fmt::Display) -> String {
-        self.detail.text(value)
-    }
-
     fn clients(&self, row: &AccessRow) -> String {
-        let mut text = self.text(&row.access.admitted);
+        let mut text = self.detail.text(&row.access.admitted);
 
         // An `allow` beside a port forward can admit further clients, which reach the host itself and not the target.
         if self.forwards.in_row(row).next().is_some() {
@@ -246,8 +242,8 @@ impl<'a> Reader<'a> {
         text += &self.remark(row, "no replies", |decision| decision.is_one_way);
 
         match row.access.detour() {
-            Some(detour) if row.access.admitted.is_nobody() => self.text(&detour),
-            Some(detour) => format!("{text}; {}", self.text(&detour)),
+            Some(detour) if row.access.admitted.is_nobody() => self.detail.text(&detour),
+            Some(detour) => format!("{text}; {}", self.detail.text(&detour)),
             None => text,
         }
     }
@@ -262,7 +258,7 @@ impl<'a> Reader<'a> {
             format!(" ({words})")
         } else {
             let clients = Peers(shares.iter().flat_map(|share| share.peers.0.clone()).collect());
-            format!(" ({words}: {})", self.text(&clients))
+            format!(" ({words}: {})", self.detail.text(&clients))
         }
     }
 

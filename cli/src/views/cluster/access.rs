@@ -6,6 +6,7 @@ use appliance_resources::Message;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 
 use crate::facts::clock::Clock;
+use crate::facts::detail::Detail;
 use crate::facts::{ca, token};
 use crate::views::page::{INDENT, Page, Span};
 use crate::views::screen::{Mark, Screen, Tone};
@@ -31,7 +32,7 @@ pub(crate) fn tokens(screen: Screen, tokens: &[TokenInfo], clock: Clock, is_wide
             cell(&info.id, Tone::Strong),
             plain(end(&info.expires, clock)),
             plain(uses),
-            details(info, is_wide),
+            details(info, screen.detail(is_wide)),
         ]
     };
     page.table(&["TOKEN", "ENDS", "USES LEFT", "DETAILS"], &Vec::from_iter(tokens.iter().map(row)));
@@ -42,7 +43,7 @@ pub(crate) fn tokens(screen: Screen, tokens: &[TokenInfo], clock: Clock, is_wide
 }
 
 /// What a host gets from a token, and who has used it.
-fn details(info: &TokenInfo, is_wide: bool) -> Cell {
+fn details(info: &TokenInfo, detail: Detail) -> Cell {
     let mut details = match info.restricted {
         true => cell("restricted", Tone::Plain),
         false => cell("administers all hosts", Tone::Warning),
@@ -51,9 +52,9 @@ fn details(info: &TokenInfo, is_wide: bool) -> Cell {
     let mut remarks = Vec::from_iter(info.node_name.as_ref().map(|name| format!("only for {name}")));
     remarks.push(token::protection(info));
     if !info.used_by.is_empty() {
-        remarks.push(format!("used by {}", first_names(&info.used_by, NAMED_MAX)));
+        remarks.push(format!("used by {}", first_names(&info.used_by, detail.limit(NAMED_MAX))));
     }
-    if is_wide {
+    if detail.is_wide() {
         remarks.push(format!("created by {}", info.created_by));
     }
     if !info.description.is_empty() {

@@ -17,7 +17,6 @@ use crate::environment::Environment;
 use crate::environment::offline::StoppedChange;
 use crate::error::ClientError;
 use crate::exit::CommandError;
-use crate::facts::consequences;
 use crate::write::change::Change;
 use crate::write::plan::{self, PlanRequest, Planned};
 
@@ -107,7 +106,7 @@ impl Untried {
         match PlanRequest::of(changes.to_vec()).fetch(client).await {
             Ok(planned) => {
                 let takes_access = can_take_access(&planned.plan);
-                show(env, planned.plan);
+                planned.show_with_warnings(env);
                 Ok(Untried { takes_access, ..untried })
             }
             // An invalid object has no plan, and the write reports it.
@@ -124,7 +123,7 @@ impl Untried {
         let AdminPlan { plan, logins, warnings, is_complete } = answer;
         let takes_access = can_take_access(&plan);
 
-        show(env, plan);
+        Planned::of(plan).show_with_warnings(env);
         env.console.warn_of(&warnings);
         let risk = login_check::print(env, logins);
         Untried { risk, takes_access, session, is_complete }
@@ -179,21 +178,6 @@ pub(super) fn lock_out(risk: &Risk) -> String {
 
 pub(super) fn ask(env: &mut Environment, danger: &str) -> Result<(), CommandError> {
     if env.agrees(&format!("{danger}\nContinue?"))? { Ok(()) } else { Err("nothing was changed".into()) }
-}
-
-/// Prints the tables. With `--json`, their first rows are warnings too, because a program such as Ansible shows only those.
-fn show(env: &mut Environment, plan: Plan) {
-    if env.console.is_json() {
-        env.console.warn_of(&consequences::warnings(&plan));
-    }
-
-    match Planned::of(plan) {
-        planned if planned.plan.is_empty() => {}
-        planned if env.console.has_data => {
-            env.console.show_aside(|screen| planned.render(screen, Default::default()))
-        }
-        planned => planned.show_as_paragraph(env, Default::default()),
-    }
 }
 
 fn why_unknown(error: ClientError) -> Message {

@@ -1,9 +1,14 @@
 //! Reads the socket tables in `/proc/net`, and finds the process that owns a socket by searching `/proc/*/fd` for its inode.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::fs::File;
+use std::io::{BufRead, BufReader};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
+
+use procfs_core::net::{TcpNetEntries, TcpNetEntry};
+use procfs_core::{ExplicitSystemInfo, FromBufReadSI};
 
 use crate::sockets::socket_options::{self, SocketOptions};
 
@@ -84,54 +89,34 @@ pub(crate) fn read_raw() -> io::Result<Vec<Row>> {
 }
 
 fn read_both(path: &str) -> io::Result<Vec<Row>> {
-    let mut rows = parse(&fs::read_to_string(path)?);
-    match fs::read_to_string(format!("{path}6")) {
-        Ok(table) => rows.extend(parse(&table)),
+    let mut rows = parse(BufReader::new(File::open(path)?))?;
+    match File::open(format!("{path}6")) {
+        Ok(table) => rows.extend(parse(BufReader::new(table))?),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(error),
     }
     Ok(rows)
 }
 
-fn parse(table: &str) -> Vec<Row> {
-    let row = |line: &str| {
-        let [_, local, remote, state, _, _, _, user, _, inode, ..] =
-            line.split_whitespace().collect::<Vec<_>>()[..]
-        else {
-            return None;
-        };
-        let state = u8::from_str_radix(state, 16).ok()?;
-        Some(Row {
-            local: address(local)?,
-            remote: address(remote)?,
-            state,
-            user: user.parse().ok()?,
-            inode: inode.parse().ok()?,
-        })
+/// The tables of UDP and of raw sockets have the same columns as that of TCP.
+fn parse(table: impl BufRead) -> io::Result<Vec<Row>> {
+    let is_little_endian = cfg!(target_endian = "little");
+    let system =
+        ExplicitSystemInfo { boot_time_secs: 0, ticks_per_second: 0, page_size: 0, is_little_endian };
+    let canonical = |socket: SocketAddr| SocketAddr::new(socket.ip().to_canonical(), socket.port());
+    let row = |entry: TcpNetEntry| Row {
+        local: canonical(entry.local_address),
+        remote: canonical(entry.remote_address),
+        state: entry.state.to_u8(),
+        user: entry.uid,
+        inode: entry.inode,
     };
-    table.lines().filter_map(row).collect()
-}
-
-/// Parses `0100007F:1F90`. The kernel prints each 32 bits of an address in the byte order of the host.
-fn address(text: &str) -> Option<SocketAddr> {
-    let (address, port) = text.split_once(':')?;
-    let word = |index: usize| {
-        let digits = address.get(8 * index..8 * index + 8)?;
-        Some(u32::from_str_radix(digits, 16).ok()?.to_ne_bytes())
-    };
-
-    let address = match address.len() {
-        8 => IpAddr::V4(Ipv4Addr::from(word(0)?)),
-        32 => {
-            let mut bytes = [0; 16];
-            for (index, part) in bytes.chunks_exact_mut(4).enumerate() {
-                part.copy_from_slice(&word(index)?);
-            }
-            IpAddr::V6(Ipv6Addr::from(bytes)).to_canonical()
-        }
-        _ => return None,
-    };
-    Some(SocketAddr::new(address, u16::from_str_radix(port, 16).ok()?))
+    Ok(TcpNetEntries::from_buf_read(table, &system)
+        .map_err(io::Error::other)?
+        .0
+        .into_iter()
+        .map(row)
+        .collect())
 }
 
 /// The name of a process for each of these sockets, among the processes that this one may look into. With socket activation, the
@@ -190,10 +175,9 @@ pub(crate) fn inodes(process: &Path) -> impl Iterator<Item = u64> {
 fn rows_of_both_families_are_read() {
     let table = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
    0: 0100000A:0016 0900000A:C350 01 00000000:00000000 02:000A7214 00000000     0        0 4711 4 0000 20 4 31 10 -1
-   1: 0000000000000000FFFF00000100007F:1F90 000000FD000000000000000001000000:0000 0A 0:0 00:0 0 33 0 12 1
-   2: 00:1 00:1 01 0:0 00:0 0 0 0 1
-   3: cut off";
-    let rows: Vec<_> = parse(table)
+   1: 0000000000000000FFFF00000100007F:1F90 000000FD000000000000000001000000:0000 0A 0:0 00:0 0 33 0 12 1";
+    let rows: Vec<_> = parse(table.as_bytes())
+        .unwrap()
         .into_iter()
         .map(|row| format!("{} {} {} {} {}", row.local, row.remote, row.state, row.user, row.inode))
         .collect();

@@ -264,17 +264,17 @@ impl PreparedPolicy {
     fn note_limits(&self, answer: &mut Answer, route: &Route<'_>) {
         if answer.halves.is_empty() {
             let routers = self.possible_routers(route);
-            let note = |for_people: &str| Message::from(for_people);
+
             if route.hops.iter().any(|hop| self.is_protected(hop.node)) {
-                answer.note(NoteKind::Other, note("the connection needs no rule on this way"));
+                answer.note(NoteKind::Other, Message::from("the connection needs no rule on this way"));
             } else if let Some(first) = routers.first() {
                 let names = first_names(&routers, NAMED_MAX);
                 let text = format!(
                     "assumed: the packet does not pass {names}; if that is its router, add `--via {first}`"
                 );
-                answer.note(NoteKind::Other, note(&text));
+                answer.note(NoteKind::Other, Message::from(text));
             } else {
-                answer.note(NoteKind::Unprotected, note("no protected host is on the way"));
+                answer.note(NoteKind::Unprotected, Message::from("no protected host is on the way"));
             }
         }
 

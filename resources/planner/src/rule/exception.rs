@@ -170,8 +170,7 @@ impl RuleId {
         })
     }
 
-    /// Adds the annotation [`EXCEPT`], with which an excepted host or list stays excepted even if a denied list has its addresses. Older
-    /// members do not know the annotation, so it also makes the cluster refuse the rule until they are upgraded.
+    /// Adds the annotation [`EXCEPT`], with which an excepted host or list stays excepted even if a denied list has its addresses.
     pub(super) fn annotate_exception(&self, rules: &mut [Rule]) {
         if self.except.is_none() {
             return;

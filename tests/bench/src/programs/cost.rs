@@ -7,8 +7,8 @@ use std::path::Path;
 use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
-use appliance_bench::targets::release;
 use appliance_bench::fleet::Fleet;
+use appliance_bench::targets::release;
 use appliance_bench::targets::{median, middle, milliseconds, print_heading, print_ratio, print_row};
 use appliance_tests::api::Api;
 use appliance_tests::eventually::eventually;

@@ -12,7 +12,7 @@ use std::time::Duration;
 use appliance_bench::connections::Server;
 use appliance_bench::fleet::Fleet;
 use appliance_bench::light_replicas;
-use appliance_bench::targets::{release, print_heading, print_ratio, print_row};
+use appliance_bench::targets::{print_heading, print_ratio, print_row, release};
 use appliance_tests::api::Api;
 use appliance_tests::eventually::within;
 use appliance_tests::node::Node;

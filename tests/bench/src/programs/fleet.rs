@@ -19,7 +19,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use appliance_bench::fleet::{Fleet, JOINS_MAX, Roles, Usage};
-use appliance_bench::targets::{self, release, median, print_heading, print_ratio, print_row};
+use appliance_bench::targets::{self, median, print_heading, print_ratio, print_row, release};
 use appliance_tests::api::Api;
 use appliance_tests::node::Node;
 use appliance_tests::prerequisites;

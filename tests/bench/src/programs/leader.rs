@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-use appliance_bench::targets::{release, middle, milliseconds, print_heading, print_ratio, print_row};
+use appliance_bench::targets::{middle, milliseconds, print_heading, print_ratio, print_row, release};
 use appliance_tests::netns::{Host, Lan};
 use appliance_tests::node::Node;
 use appliance_tests::prerequisites;

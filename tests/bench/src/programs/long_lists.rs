@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::Duration;
 
-use appliance_bench::targets::{release, middle, milliseconds, print_heading, print_ratio, print_row};
+use appliance_bench::targets::{middle, milliseconds, print_heading, print_ratio, print_row, release};
 use appliance_tests::netns::{Host, Lan, Namespace};
 use appliance_tests::node::Node;
 use appliance_tests::process::{cpu, written};

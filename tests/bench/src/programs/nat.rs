@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use appliance_bench::datagrams::{self, CLIENT, SERVER};
-use appliance_bench::targets::{release, middle, milliseconds, print_heading, print_ratio, print_row};
+use appliance_bench::targets::{middle, milliseconds, print_heading, print_ratio, print_row, release};
 use appliance_tests::netns::{Host, Lan, Namespace};
 use appliance_tests::node::Node;
 use appliance_tests::other_firewalls::OtherFirewalls;

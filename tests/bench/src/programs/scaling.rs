@@ -9,7 +9,7 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use appliance_bench::targets::{release, middle, milliseconds, print_heading, print_ratio, print_row};
+use appliance_bench::targets::{middle, milliseconds, print_heading, print_ratio, print_row, release};
 use appliance_tests::cluster::{Cluster, Options};
 use appliance_tests::node::Node;
 use appliance_tests::process::{cpu, own_data, peak_rss, rss};

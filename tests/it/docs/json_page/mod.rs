@@ -58,15 +58,20 @@ fn run_script<'a>(cluster: &mut Cluster, script: &'a str) -> BTreeMap<&'a str, E
                 let (path, meaning) = rest.split_once(": ").expect("a field and its meaning");
                 let found = type_at(&result, path);
                 let found = found.unwrap_or_else(|| panic!("`{command}` has no field {path}: {result:#}"));
-                let _ = writeln!(entries.entry(command).or_default().rows, "| `{path}` | {found} | {meaning} |");
+                let _ =
+                    writeln!(entries.entry(command).or_default().rows, "| `{path}` | {found} | {meaning} |");
             }
             code => {
                 let output = shell(cluster, host, folder.path(), &format!("{rest} --json"));
                 assert_eq!(output.code.to_string(), code, "{rest}: {output:#?}");
                 result = serde_json::from_str(&output.out).unwrap_or_default();
                 assert!(result.is_object() || command == "trace", "{rest} prints no object: {output:#?}");
-                assert!(rest.contains(&format!("appliance {command}")), "{rest} is no example of `{command}`");
-                entries.entry(command).or_default().is_change |= OF_CHANGES.iter().all(|name| result.get(name).is_some());
+                assert!(
+                    rest.contains(&format!("appliance {command}")),
+                    "{rest} is no example of `{command}`"
+                );
+                entries.entry(command).or_default().is_change |=
+                    OF_CHANGES.iter().all(|name| result.get(name).is_some());
             }
         }
     }
@@ -141,7 +146,8 @@ fn page(commands: &[String], entries: &BTreeMap<&str, Entry>) -> String {
 
 /// One row for each variant of `ProblemKind`, with its documentation.
 fn problem_kinds() -> String {
-    let source = std::fs::read_to_string(root().join("resources/protocol/src/problem.rs")).expect("the source");
+    let source =
+        std::fs::read_to_string(root().join("resources/protocol/src/problem.rs")).expect("the source");
     let (_, variants) = source.split_once("pub enum ProblemKind {").expect("the enum");
 
     let (mut rows, mut meaning) = (String::new(), "");

@@ -71,8 +71,7 @@ pub(super) async fn plan(api: &Api, call: &Call<'_>) -> Result<AdminPlan, ApiErr
     Ok(plan)
 }
 
-/// Asks `nodes` how their last rules differ from the store, and groups the hosts that report the same difference. A host with an older
-/// version does not respond.
+/// Asks `nodes` how their last rules differ from the store, and groups the hosts that report the same difference.
 async fn differences(
     api: &Api,
     nodes: BTreeSet<String>,

@@ -43,13 +43,7 @@ struct Need {
 }
 
 /// Adds the tested commands to `plan.advice`.
-pub(super) fn add(
-    plan: &mut Plan,
-    states: &States,
-    mut scope: ChangeScope,
-    is_join: bool,
-    may_continue: &dyn Fn() -> bool,
-) {
+pub(super) fn add(plan: &mut Plan, states: &States, mut scope: ChangeScope, may_continue: &dyn Fn() -> bool) {
     let kubernetes = KubernetesAdvice::new(&states.before, &states.after, &scope.inventories, may_continue);
     let has_only_nodes = |group: &HostGroup, advice: &KubernetesAdvice| {
         group.hosts.iter().all(|host| advice.nodes.contains(host))
@@ -60,7 +54,7 @@ pub(super) fn add(
 
     let mut all = Vec::new();
     for group in &plan.change.groups {
-        let mut needs = needs(group, &scope, &places, is_join);
+        let mut needs = needs(group, &scope, &places);
         if let Some(advice) = kubernetes.as_ref().filter(|advice| has_only_nodes(group, advice)) {
             needs.retain(|need| !need.is_of_kubernetes(advice, &scope));
         }
@@ -99,7 +93,7 @@ pub(super) fn add(
 }
 
 /// The needs of a group, first those whose loss nobody notices at once.
-fn needs(group: &HostGroup, scope: &ChangeScope, places: &Places<'_>, is_join: bool) -> Vec<Need> {
+fn needs(group: &HostGroup, scope: &ChangeScope, places: &Places<'_>) -> Vec<Need> {
     let losing = || group.rows.iter().filter(|row| !row.lost.is_nobody());
     let targets =
         group.rows.iter().map(|row| &row.target).chain(group.unchanged.iter().map(|row| &row.target));
@@ -126,8 +120,6 @@ fn needs(group: &HostGroup, scope: &ChangeScope, places: &Places<'_>, is_join: b
             }
         } else if let Some(need) = Need::of_losers(row) {
             needs.extend(need.without_pods(places));
-        } else if is_join {
-            needs.extend(Need::of_program(row));
         }
     }
     needs
@@ -275,13 +267,6 @@ impl Need {
             }
             Way::Outgoing => false,
         }
-    }
-
-    /// A listening port that closes completely. A join has asked no question, so its user may not have meant that.
-    fn of_program(row: &ChangedRow) -> Option<Need> {
-        let ports = &row.target.ports;
-        let is_closed = service(&row.target).is_some() && row.after.admitted.is_nobody();
-        is_closed.then(|| Need::new(Way::Incoming, ports, format!("{ports} for everybody")))
     }
 
     fn rule(&self, hosts: &[String]) -> RuleSpec {

@@ -17,7 +17,7 @@ use appliance_analysis::traffic::Names;
 use appliance_protocol::queries::impact::ImpactFlags;
 use appliance_protocol::queries::plan::Plan;
 use appliance_registry::error::ApiError;
-use appliance_registry::expanded_change::{ExpandedChange, States};
+use appliance_registry::expanded_change::States;
 use appliance_registry::local_rules;
 use appliance_resources::host::state::{GapKind, HostState};
 
@@ -32,13 +32,11 @@ const TIME_LIMIT: Duration = Duration::from_secs(if cfg!(debug_assertions) { 25 
 pub(super) async fn make(
     api: &Api,
     call: &Call<'_>,
-    change: &ExpandedChange,
     states: States,
     mut answers: Answers,
     flags: ImpactFlags,
 ) -> Result<Plan, ApiError> {
     let shows_traffic = traffic::authorise(api, call).is_ok();
-    let is_join = !change.undone.is_empty();
 
     let calculation = queries::calculate(move |is_wanted| {
         let deadline = Instant::now() + TIME_LIMIT;
@@ -49,9 +47,9 @@ pub(super) async fn make(
         let mut plan = Plan { change: rows, ..Plan::default() };
 
         losers::add(&mut plan, &answers, &scope, &Names::new(&states.before), shows_traffic);
-        add_unknown(&mut plan, &answers, is_join);
+        add_unknown(&mut plan, &answers);
         if flags.advice {
-            advice::add(&mut plan, &states, scope, is_join, &may_continue);
+            advice::add(&mut plan, &states, scope, &may_continue);
         }
         plan
     });
@@ -81,8 +79,8 @@ pub(crate) fn of_pairs(
         let shows_traffic = true;
         losers::add(&mut plan, &answers, &scope, &Names::new(&states.before), shows_traffic);
     }
-    let is_join = false;
-    add_unknown(&mut plan, &answers, is_join);
+
+    add_unknown(&mut plan, &answers);
     plan
 }
 
@@ -101,9 +99,8 @@ fn take_scope(answers: &mut Answers) -> ChangeScope {
     scope
 }
 
-/// Notes the hosts for which the plan may be incomplete, and why. A join gets no remark about missing clients: its plan is made after the
-/// change, when only connected clients can be found.
-fn add_unknown(plan: &mut Plan, answers: &Answers, is_join: bool) {
+/// Notes the hosts for which the plan may be incomplete, and why.
+fn add_unknown(plan: &mut Plan, answers: &Answers) {
     for group in &plan.change.groups {
         let takes_access = group.rows.iter().any(|row| !row.lost.is_nobody());
 
@@ -111,7 +108,7 @@ fn add_unknown(plan: &mut Plan, answers: &Answers, is_join: bool) {
             let reason = match answers.services.get(host) {
                 None => Unknown::SilentHost,
                 Some(reply) if reply.state.as_ref().is_some_and(enforces_other_rules) => Unknown::OtherRules,
-                Some(_) if takes_access && !is_join && answers.lack_traffic_of(host) => Unknown::Traffic,
+                Some(_) if takes_access && answers.lack_traffic_of(host) => Unknown::Traffic,
                 Some(_) => continue,
             };
             plan.unknown.entry(reason).or_default().insert(host.clone());
