@@ -25,11 +25,6 @@ pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
     timeout.ok_or_else(|| "must be a duration of at most 24h; examples are 90s and 5m".to_string())
 }
 
-/// Formats an age in one unit: `0s`, `90s` or `3d`.
-pub(crate) fn age(seconds: u32) -> String {
-    if seconds == 0 { "0s".to_owned() } else { humanize(u64::from(seconds) * 1_000) }
-}
-
 /// Formats a duration in one unit, for tables: `40ms`, `119s`, `2m`.
 pub(crate) fn humanize(milliseconds: u64) -> String {
     let seconds = milliseconds / 1_000;

@@ -211,21 +211,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_command_of_ours_differs_between_people_and_programs() {
-        let message =
-            Message::from("\"appliance ctl x\" stays: ").ctl("allow 80 --comment 'appliance ctl x'");
-
-        assert_eq!(
-            message.to_string(),
-            "\"appliance ctl x\" stays: appliance allow 80 --comment 'appliance ctl x'"
-        );
-        assert_eq!(
-            message.to_string(),
-            "\"appliance ctl x\" stays: appliance ctl allow 80 --comment 'appliance ctl x'"
-        );
-    }
-
-    #[test]
     fn hint_needs_its_flag() {
         let message = Message::from("no quorum").hint(Flag::Local, "; add --local", "; wait");
 

@@ -107,7 +107,7 @@ pub(crate) struct GeneralFlags {
     /// Make the change although it breaks a test that somebody has written in YAML; `history` shows the reason
     #[arg(long, global = true, value_name = "REASON", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub(crate) skip_tests: Option<String>,
-    /// Print the result as one JSON object, and ask no question
+    /// Print the result as JSON, and ask no question
     #[arg(long, global = true)]
     pub(crate) json: bool,
     /// Print a long view at once, and not in the pager [env: APPLIANCE_PAGER, PAGER]

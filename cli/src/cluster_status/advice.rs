@@ -282,7 +282,7 @@ mod tests {
         let mut status = status(false, &[("a", false, 5, 5), ("b", false, 5, 5), ("c", false, 5, 5)]);
         status.members[0].role = Known(MemberRole::Replica);
         let advice = texts(&status).join("; ");
-        assert!(advice.contains("a is a replica") && advice.contains("learner: b, c."), "{advice}");
+        assert!(advice.contains("a gets no answer") && advice.contains("these hosts: b, c."), "{advice}");
         assert!(!advice.contains("systemctl start"), "it does not know whether they run: {advice}");
     }
 
@@ -297,7 +297,7 @@ mod tests {
             texts(&status).join("; ")
         };
         let one = advice(&[Voter, Learner, Learner]);
-        assert!(one.starts_with("There is only one voter.") && one.ends_with("member promote b"), "{one}");
+        assert!(one.starts_with("Only one host votes.") && one.ends_with("member promote b"), "{one}");
         assert!(advice(&[Voter, Voter, Learner]).ends_with("member promote c"));
         assert!(advice(&[Voter, Voter]).ends_with("token create"));
         assert_eq!(advice(&[Voter]), "");
@@ -310,7 +310,7 @@ mod tests {
         let advice = texts(&status).join("; ");
         assert!(
             advice.starts_with(
-                "c is not reachable (last contact 5m ago; at c:2380: timed out): run `systemctl start"
+                "c is not reachable (last contact 5 min ago; at c:2380: timed out): run `systemctl start"
             ),
             "{advice}"
         );
@@ -321,15 +321,17 @@ mod tests {
         let status = status(false, &[("a", false, 5, 5), ("b", false, 5, 5), ("c", false, 5, 5)]);
         let advice = texts(&status);
         assert!(
-            advice[0].starts_with("NO QUORUM: 1 of 3 voters are reachable from here, 2 are needed."),
+            advice[0].starts_with(
+                "A change of the rules needs 2 of the 3 hosts that vote, and this host reaches 1."
+            ),
             "{advice:?}"
         );
         assert_eq!(
             advice[1],
-            "Start 1 of these hosts (`systemctl start appliance`), or repair the network to them: b (b:2380, last contact 5m \
-             ago), c (c:2380, last contact 5m ago)."
+            "Start 1 of these hosts (`systemctl start appliance`), or repair the network to them: b (b:2380, last contact 5 min \
+             ago), c (c:2380, last contact 5 min ago)."
         );
-        assert!(advice[3].ends_with("appliance ctl recover"));
+        assert!(advice[3].ends_with("appliance recover"));
     }
 
     #[test]
@@ -337,7 +339,7 @@ mod tests {
         let status = status(false, &[("a", false, 5, 5), ("b", false, 5, 5)]);
         let advice = texts(&status);
         assert!(advice[3].contains("its log says that its data is unusable"), "{advice:?}");
-        assert!(advice[3].ends_with("appliance ctl recover"), "{advice:?}");
+        assert!(advice[3].ends_with("appliance recover"), "{advice:?}");
     }
 
     #[test]
@@ -351,7 +353,7 @@ mod tests {
     #[test]
     fn enough_voters_without_quorum_suggest_an_election() {
         let status = status(false, &[("a", false, 5, 5), ("b", true, 5, 5), ("c", false, 5, 5)]);
-        assert!(texts(&status)[1].starts_with("There may be an election"));
+        assert!(texts(&status)[1].starts_with("Check again in a few seconds"));
     }
 
     #[test]
@@ -366,7 +368,7 @@ mod tests {
             "expires in 4 days",
             "automatically",
             "reports Failing",
-            "lags by 5000 log entries",
+            "is 5000 changes behind",
         ]) {
             assert!(line.contains(expected), "{line}");
         }

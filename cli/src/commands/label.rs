@@ -60,10 +60,12 @@ pub(crate) async fn run(args: &Label, env: &mut Environment) -> Result<ExitStatu
     let changes = |objects: &[Labelled]| Vec::from_iter(objects.iter().map(|object| object.change.clone()));
     let plan_request = PlanRequest::of(changes(&objects));
     let is_offline = args.write.dry_run == Some(DryRun::Client);
-    // With a kind, this is the command of calicoctl, whose output in a pipe has no plan.
+    // With a kind, this is the command of calicoctl, which gives a script no plan and does not wait for the hosts.
+    let is_calicoctl = request.kind_word.is_some() && env.console.screen().is_plain;
+    env.console.outcome().record().waits_for_hosts = !is_calicoctl;
     if !args.impact
         && !is_offline
-        && (request.kind_word.is_none() || !env.console.screen().is_plain)
+        && !is_calicoctl
         && let Some(planned) = plan_request.for_view(env, &client).await
         && !planned.plan.is_empty()
     {

@@ -319,16 +319,14 @@ impl Console {
     pub(crate) fn err(&mut self, message: impl Into<Message>) {
         self.print_warnings();
 
-        let message = self.fitting(message);
-        self.print_err(&message.to_string(), |page| page.prose(message));
+        self.write_err(&Page::of_prose(self.screens.err, self.fitting(message)).finish());
     }
 
     /// Prints the error with which a command ends, with exactly one line break after it.
     pub(crate) fn report(&mut self, error: &CommandError) {
         self.print_warnings();
 
-        let message = self.fitting(&error.message);
-        let text = self.err_text(&message.to_string(), |page| page.prose(message));
+        let text = Page::of_prose(self.screens.err, self.fitting(&error.message)).finish();
         self.write_err(&format!("{}\n", text.trim_end_matches('\n')));
     }
 
@@ -372,10 +370,9 @@ impl Console {
             self.outcome.record().note_warning(reason, &warning);
         }
 
-        let warning = self.fitting(warning);
-        self.print_err(&format!("Warning: {}\n", printable(&warning.to_string())), |page| {
-            page.warning(&warning)
-        });
+        let mut page = Page::new(self.screens.err);
+        page.warning(&self.fitting(warning));
+        self.write_err(&page.finish());
     }
 
     /// The place where a client adds warnings from nodes.
@@ -386,20 +383,6 @@ impl Console {
     /// Removes the hints about flags that this command does not have.
     fn fitting(&self, message: impl Into<Message>) -> Message {
         message.into().without_flags(self.lacking_flags)
-    }
-
-    fn print_err(&mut self, in_pipe: &str, on_terminal: impl FnOnce(&mut Page)) {
-        self.write_err(&self.err_text(in_pipe, on_terminal));
-    }
-
-    fn err_text(&self, in_pipe: &str, on_terminal: impl FnOnce(&mut Page)) -> String {
-        if self.screens.err == Screen::PLAIN {
-            without_control_characters(in_pipe).into_owned()
-        } else {
-            let mut page = Page::new(self.screens.err);
-            on_terminal(&mut page);
-            page.finish()
-        }
     }
 
     fn write_err(&mut self, text: &str) {

@@ -56,7 +56,7 @@ fn ports(host: &HostExposure) -> Value {
     let notes = faults
         .iter()
         .chain(&forwarding)
-        .map(|fact| Message::from(format!("{}: ", fact.kind.title())).then(&fact.text));
+        .map(|fact| Message::from(format!("{}: ", fact.title)).then(&fact.text));
 
     let empty = AccessTable::default();
     let table = host.access.as_ref().unwrap_or(&empty);

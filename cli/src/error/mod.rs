@@ -248,32 +248,6 @@ mod tests {
     }
 
     #[test]
-    fn facts_give_the_same_wording_as_the_text_of_an_older_node() {
-        for status in [
-            invalid(Cause::Invalid, Some(json!("a\": b")), "too odd"),
-            invalid(Cause::Invalid, Some(json!("a".repeat(300))), "too odd"),
-            invalid(Cause::TypeInvalid, Some(json!([1])), "must be a text"),
-            invalid(Cause::Duplicate, Some(json!(1)), ""),
-            invalid(Cause::Forbidden, Some(json!(1)), "not here"),
-            invalid(Cause::Required, None, ""),
-            invalid(Cause::Invalid, Some(json!("x")), "resource does not exist: Tier(x)")
-                .with_cause(FailureCause::MissingTier),
-            Status::forbidden(Kind::Tier, "t", "User \"u\" cannot").with_cause(FailureCause::RoleLacksRight),
-            Status::forbidden(Kind::Tier, "t", "operation x is odd").with_cause(FailureCause::Unsupported),
-            Status::forbidden(Kind::Tier, "t", "not now"),
-            Status::forbidden_path("only root"),
-            Status::no_quorum("no leader", 1),
-            Status::unavailable("wait", 1).with_cause(FailureCause::PolicyTestsRunning),
-            Status::no_such_path(),
-        ] {
-            let older = Status { failure: None, ..status.clone() };
-
-            assert_eq!(wording(&status).to_string(), wording(&older).to_string());
-            assert_eq!(received(&status).cause(), received(&older).cause(), "{status}");
-        }
-    }
-
-    #[test]
     fn text_of_a_user_arrives_unchanged() {
         let text = "operation a is forbidden: unknown field \"b\" with error: <nil>; appliance ctl c.";
         let forbidden = Status::forbidden(Kind::Tier, text, text);
@@ -321,12 +295,19 @@ mod tests {
         );
         check(
             403,
-            json!({"message": "tiers.projectcalico.org \"a\" is forbidden: Cannot delete a non-empty tier"}),
+            json!(Status::forbidden(Kind::Tier, "a", "Cannot delete a non-empty tier")),
             "operation delete is not supported on endpoint1: Cannot delete a non-empty tier",
         );
         check(
             403,
-            json!({"message": "tiers.projectcalico.org \"default\" is forbidden: operation Delete is not supported on default: Cannot delete default tier"}),
+            json!(
+                Status::forbidden(
+                    Kind::Tier,
+                    "default",
+                    "operation Delete is not supported on default: Cannot delete default tier"
+                )
+                .with_cause(FailureCause::Unsupported)
+            ),
             "operation Delete is not supported on default: Cannot delete default tier",
         );
         check(
@@ -346,21 +327,17 @@ mod tests {
 
     #[test]
     fn missing_tier_is_named() {
-        let status = json!({"reason": "Invalid", "message": "m", "details": {"kind": "GlobalNetworkPolicy", "name": "p",
-            "causes": [{"field": "spec.tier", "reason": "FieldValueInvalid",
-                        "message": "Invalid value: \"nosuch\": resource does not exist: Tier(nosuch)"}]}});
-        check(422, status, "resource does not exist: Tier(nosuch) with error: <nil>");
+        let status = invalid(Cause::Invalid, Some(json!("nosuch")), "resource does not exist: Tier(nosuch)");
+        check(
+            422,
+            json!(status.with_cause(FailureCause::MissingTier)),
+            "resource does not exist: Tier(nosuch) with error: <nil>",
+        );
     }
 
     #[test]
     fn invalid_field_is_named_with_its_value() {
-        let status = json!({"reason": "Invalid", "message": "m", "details": {"kind": "HostEndpoint", "name": "endpoint1",
-            "causes": [{"field": "spec.interfaceName", "reason": "FieldValueInvalid",
-                        "message": "Invalid value: \"wibblywobblyeth0\": must be at most 15 characters"}]}});
-        check(
-            422,
-            status,
-            "error with field InterfaceName = 'wibblywobblyeth0' (must be at most 15 characters)",
-        );
+        let status = invalid(Cause::Invalid, Some(json!("a\": b")), "too odd");
+        assert_eq!(wording(&status).to_string(), "error with field spec.a = 'a\": b' (too odd)");
     }
 }

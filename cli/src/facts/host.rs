@@ -12,7 +12,7 @@ use appliance_resources::name_list::first_names;
 use appliance_resources::network::{IPV6_FORWARDING, TAG_SETTINGS};
 use appliance_resources::protection::{FORWARD, GUESTS, HOST, OBSERVE, PROTECTED};
 
-use super::fact::{Fact, FactKind};
+use super::fact::Fact;
 use super::reason::dropped;
 use super::service_lines::INTERFACES_MAX;
 
@@ -112,21 +112,21 @@ pub(crate) fn network_facts(
     if let Some(forwarding) = &exposure.forwarding {
         if !forwarding.guest_bridges.is_empty() {
             let bridges = first_names(&forwarding.guest_bridges, limit(INTERFACES_MAX));
-            facts.push(Fact::new(FactKind::GuestBridges, bridges));
+            facts.push(Fact::new("Guest bridges", bridges));
         }
 
         for interface in forwarding.closed_interfaces.iter().take(limit(INTERFACES_MAX)) {
             let rule = Origin::Interface(interface.clone()).rule(name);
             let text =
                 Message::from(format!("connections from {interface}; to allow them: ")).ctl(rule.command);
-            facts.push(Fact::new(FactKind::NotForwarded, text));
+            facts.push(Fact::warning("Not forwarded", text));
         }
         facts.extend(tagged_frames(forwarding));
     }
     facts.extend(nat_lines(nat, limit(NAT_RULES_MAX)));
     if exposure.nat.iter().any(|nat| nat.lacks_ipv6_forwarding) {
         let text = format!("IPv6, so NAT has no effect for it until you set {IPV6_FORWARDING}");
-        facts.push(Fact::new(FactKind::NotForwarded, text));
+        facts.push(Fact::warning("Not forwarded", text));
     }
 
     if !host.followed_names.is_empty() {
@@ -137,14 +137,14 @@ pub(crate) fn network_facts(
             }
         };
         facts.push(Fact::new(
-            FactKind::ClientsByName,
+            "Clients by name",
             first_names(host.followed_names.iter().map(describe), limit(HOSTS_MAX)),
         ));
     }
     if !exposure.other_firewalls.is_empty() {
         let names = first_names(&exposure.other_firewalls, usize::MAX);
         let text = Message::from(format!("{names} can drop what is open here; see "));
-        facts.push(Fact::new(FactKind::OtherFirewall, text.mention("import --help")));
+        facts.push(Fact::warning("Other firewall", text.mention("import --help")));
     }
 
     if !host.nat_addresses.is_empty() {
@@ -152,20 +152,20 @@ pub(crate) fn network_facts(
         let text = format!(
             "other hosts see it as {addresses}; rules for its connections need that address, or site-of:{name}"
         );
-        facts.push(Fact::new(FactKind::BehindNat, text));
+        facts.push(Fact::new("Behind NAT", text));
     }
     if let Some(relay) = host.relay {
         let text = format!(
             "it connects through {relay}, which can be a proxy or a load balancer; the address of its site is unknown"
         );
-        facts.push(Fact::new(FactKind::BehindRelay, text));
+        facts.push(Fact::new("Behind a relay", text));
     }
     if !exposure.named_behind_nat.is_empty() {
         let hosts = first_names(&exposure.named_behind_nat, limit(HOSTS_MAX));
         let text = format!(
             "rules name {hosts}, but match at most their private addresses, which strangers can have too; use site-of:, and behind a relay the address of the site"
         );
-        facts.push(Fact::new(FactKind::PeersBehindNat, text));
+        facts.push(Fact::new("Peers behind NAT", text));
     }
     facts
 }
@@ -186,7 +186,7 @@ pub(crate) fn forwarding_note(
 
     let state = forwarding_state(forwarding, limit(INTERFACES_MAX));
 
-    Some(Fact::new(FactKind::Note, format!("forwarded connections are {state}")))
+    Some(Fact::new("Note", format!("forwarded connections are {state}")))
 }
 
 fn forwarding_state(forwarding: &Forwarding, limit: usize) -> String {
@@ -213,18 +213,18 @@ pub(super) fn tagged_frames(forwarding: &Forwarding) -> Option<Fact> {
 
     let names = first_names(&forwarding.tagged_bridges, INTERFACES_MAX);
     let text = Message::from(format!("frames with a VLAN tag or PPPoE within {names}. To filter them: "));
-    Some(Fact::new(FactKind::NotFiltered, text.shell(format!("sysctl {TAG_SETTINGS}"))))
+    Some(Fact::new("Not filtered", text.shell(format!("sysctl {TAG_SETTINGS}"))))
 }
 
 fn nat_lines(rules: &[ListedNat], limit: usize) -> Vec<Fact> {
     let describe = |nat: &ListedNat| {
         let remarks = nat.expires.iter().map(|end| format!("until {end}")).chain(dropped(&nat.drops));
-        Fact::new(FactKind::Nat, remarks.fold(nat.rule.clone(), |text, remark| format!("{text} ({remark})")))
+        Fact::new("NAT", remarks.fold(nat.rule.clone(), |text, remark| format!("{text} ({remark})")))
     };
 
     let mut lines = Vec::from_iter(rules.iter().take(limit).map(describe));
     if rules.len() > limit {
-        lines.push(Fact::new(FactKind::Nat, format!("and {} more; -o wide lists all", rules.len() - limit)));
+        lines.push(Fact::new("NAT", format!("and {} more; -o wide lists all", rules.len() - limit)));
     }
     lines
 }

@@ -11,7 +11,6 @@
 //! * A *gap* is something that a host does not filter, or does not enforce as written.
 //! * A *guest* is a container or a virtual machine behind a bridge of the host, such as `docker0`.
 
-pub(crate) mod ca;
 pub(crate) mod clock;
 pub(crate) mod consequences;
 pub(crate) mod denied_flows;

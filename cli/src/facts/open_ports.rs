@@ -10,7 +10,7 @@ use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::packet::TCP;
 use appliance_resources::rule::interface;
 
-use super::fact::{Fact, FactKind};
+use super::fact::Fact;
 use super::port_rows::{NOT_KNOWN, PortState, doubts, incoming, is_complete, is_of_cluster, numbers_text};
 
 /// Upper limit for the ports in one cell, unless the view is wide.
@@ -82,7 +82,7 @@ pub(crate) fn open_cluster_ports(exposure: &Exposure) -> Option<Fact> {
     let note = Message::from("anyone can reach the cluster's ports. To limit that: ")
         .ctl("cluster-access --from NETWORK");
 
-    is_open.then(|| Fact::new(FactKind::Note, note))
+    is_open.then(|| Fact::new("Note", note))
 }
 
 #[cfg(test)]

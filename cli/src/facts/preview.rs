@@ -6,7 +6,7 @@ use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::text::printable;
 use appliance_resources::{Message, protection};
 
-use super::fact::{Fact, FactKind};
+use super::fact::Fact;
 use super::host;
 use super::service_lines::ServiceLines;
 
@@ -31,7 +31,7 @@ fn of_host(host: &HostExposure) -> Vec<Fact> {
     let mut facts = Vec::new();
     if host.answered {
         let services = ServiceLines { exposure, limit: usize::MAX };
-        facts.extend(services.if_any(FactKind::OpenByGap, |service| service.is_open_by_gap));
+        facts.extend(services.if_any("Open until the problems are solved", |service| service.is_open_by_gap));
         facts.extend(services.faults());
     }
     facts.extend(exposure.forwarding.as_ref().and_then(host::tagged_frames));
@@ -39,16 +39,16 @@ fn of_host(host: &HostExposure) -> Vec<Fact> {
     // The limits of an observed host are stored, but they are not enforced.
     if exposure.endpoints.iter().any(EndpointExposure::is_observed) {
         let text = Message::from("nothing is closed yet, not even by --ssh-from or --outgoing, until: ");
-        facts.push(Fact::new(FactKind::OnlyObserved, text.ctl(quoted_words(["protect", &host.name]))));
+        facts.push(Fact::new("Only observed", text.ctl(quoted_words(["protect", &host.name]))));
     } else if exposure.endpoints.iter().any(|endpoint| protection::closes_outgoing(&endpoint.labels)) {
         facts.extend(closed_outgoing(host));
         facts.extend(recursive_resolvers(host));
     }
     if exposure.endpoints.iter().any(|endpoint| protection::observes_outgoing(&endpoint.labels)) {
-        facts.push(Fact::new(FactKind::Outgoing, "open, and recorded for `drops` and `suggest`"));
+        facts.push(Fact::new("Outgoing", "open, and recorded for `drops` and `suggest`"));
     }
 
-    facts.extend(host::problems(host).into_iter().map(|problem| Fact::new(FactKind::Problem, problem)));
+    facts.extend(host::problems(host).into_iter().map(Fact::problem));
     facts
 }
 
@@ -60,9 +60,9 @@ fn closed_outgoing(HostExposure { exposure, .. }: &HostExposure) -> [Fact; 2] {
     let dns = if has_dns { "DNS and " } else { "" };
 
     [
-        Fact::new(FactKind::Outgoing, format!("closed, except {dns}`allow --out`; {containers}")),
+        Fact::new("Outgoing", format!("closed, except {dns}`allow --out`; {containers}")),
         Fact::new(
-            FactKind::AlsoClosedFor,
+            "Also closed for",
             "rootless containers and those in the host's network, which connect as the host",
         ),
     ]
@@ -78,5 +78,5 @@ fn recursive_resolvers(host: &HostExposure) -> Option<Fact> {
     let text =
         Message::from(format!("{names} can ask other DNS servers than the host's resolvers only with: "))
             .ctl(quoted_words(["allow", "dns", "--out", "--from", &host.name]));
-    Some(Fact::new(FactKind::LocalResolver, text))
+    Some(Fact::new("Local resolver", text))
 }

@@ -4,7 +4,7 @@ use appliance_analysis::exposure::{Exposure, Service};
 use appliance_resources::name_list::first_names;
 use appliance_resources::services::{port_text, protocol_text};
 
-use super::fact::{Fact, FactKind};
+use super::fact::Fact;
 
 /// Upper limit for the interfaces in one title or list.
 pub(crate) const INTERFACES_MAX: usize = 8;
@@ -23,15 +23,15 @@ impl ServiceLines<'_> {
     }
 
     /// The line with the services for which `is_listed` holds, if there are any.
-    pub(crate) fn if_any(&self, kind: FactKind, is_listed: impl Fn(&Service) -> bool) -> Option<Fact> {
+    pub(crate) fn if_any(&self, title: &'static str, is_listed: impl Fn(&Service) -> bool) -> Option<Fact> {
         let names = self.names(is_listed);
-        (!names.is_empty()).then(|| Fact::new(kind, names))
+        (!names.is_empty()).then(|| Fact::new(title, names))
     }
 
     /// The lines about the services that cannot work, although their port is open.
     pub(crate) fn faults(&self) -> Vec<Fact> {
-        let mut lines = Vec::from_iter(self.if_any(FactKind::CannotSend, |service| service.cannot_send));
-        lines.extend(self.if_any(FactKind::OnlyBroadcasts, gets_only_broadcasts));
+        let mut lines = Vec::from_iter(self.if_any("Cannot send", |service| service.cannot_send));
+        lines.extend(self.if_any("Only broadcasts", gets_only_broadcasts));
         lines.extend(self.all().filter_map(closed_for_new_clients));
         lines
     }
@@ -74,7 +74,7 @@ fn closed_for_new_clients(service: &Service) -> Option<Fact> {
         "{} is closed on {interfaces} for clients that have no address yet; use --on instead of addresses",
         name(service)
     );
-    Some(Fact::new(FactKind::NewDhcpClients, text))
+    Some(Fact::new("New DHCP clients", text))
 }
 
 /// The port or protocol as `allow` takes it.

@@ -1,5 +1,7 @@
 //! Messages of `ctl endpoint`: wrapped at 80 columns and followed by an empty line, as in the Python calicoctl.
 
+use unicode_width::UnicodeWidthStr;
+
 /// Maximum width of a line.
 const COLUMNS: usize = 80;
 
@@ -17,7 +19,7 @@ pub(crate) fn wrap(text: &str, columns: usize) -> String {
         let blanks = rest.len() - rest.trim_start_matches(' ').len();
         let word_end = rest[blanks..].find(' ').map_or(rest.len(), |end| blanks + end);
         let word = &rest[blanks..word_end];
-        let width = word.chars().count();
+        let width = word.width();
         if column > 0 && column + blanks + width > columns {
             wrapped.push('\n');
             column = 0;

@@ -144,7 +144,7 @@ fn damaged_profile_breaks_only_its_own_name() {
     let sections = "[Word]\nports=any\n[Empty]\nports=\n[None]\n[Twice]\nports=1\nports=2\n[High]\nports=1|70000\n[Good]\nports=81";
     let machine = Machine::new()
         .file(UFW, "all", sections)
-        .file(UFW, "binary", [0xff, 0, 0x80, b'[', b'\n'])
+        .file(UFW, "binary", [0xff, 1, 0x80, b'[', b'\n'])
         .service(PACKAGED, "cut", &tcp(82))
         .file(LOCAL, "cut.xml", "<service><port")
         .service(LOCAL, "deep", &"<a>".repeat(50_000))

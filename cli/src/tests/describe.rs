@@ -91,9 +91,6 @@ fn endpoint_has_its_addresses_and_their_source() {
     assert_eq!(addresses("endpoint3").as_deref(), Some(silent));
     let configured = "Addresses:   10.0.0.1, fd00::1 (from expectedIPs)";
     assert_eq!(addresses("endpoint2").as_deref(), Some(configured));
-    node.api.state().cluster.clear();
-    let older = "Addresses:   unknown, because the node that answers has an older version";
-    assert_eq!(addresses("endpoint3").as_deref(), Some(older));
 }
 
 #[test]

@@ -152,8 +152,10 @@ impl FakeApi {
         let body: Value = if body.is_empty() { Value::Null } else { serde_json::from_slice(&body).ok()? };
         let mut state = self.state();
         if body["spec"]["sshOnly"] == true {
-            let status =
-                state.findings.map_or_else(|| json!({"closedLogins": []}), |find| find(&body["spec"]));
+            let status = state.findings.map_or_else(
+                || json!({"closedLogins": [], "risk": {"kind": "None"}}),
+                |find| find(&body["spec"]),
+            );
             return Some(reply(StatusCode::CREATED, json!({"status": status}).to_string()));
         }
         state.requests.push(format!("{} {}", parts.method, parts.uri));

@@ -246,7 +246,7 @@ fn explain_describes_kinds_and_fields_without_a_node() {
         "{kind:?}"
     );
     assert!(kind.out.contains("\n  spec <Object>\n"), "{kind:?}");
-    assert!(kind.out.ends_with("The fields of spec: appliance ctl explain hostendpoint.spec\n"), "{kind:?}");
+    assert!(kind.out.ends_with("The fields of spec: appliance explain hostendpoint.spec\n"), "{kind:?}");
     let field = explain("GlobalNetworkPolicy.spec.ingress.action");
     assert!(field.out.contains("\nFIELD:    spec.ingress.action <string>\n"), "{field:?}");
     assert!(field.out.contains("\n    Accepted: \"Allow\", \"Deny\", \"Log\", \"Pass\"\n"), "{field:?}");

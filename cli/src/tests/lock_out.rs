@@ -20,12 +20,10 @@ fn one_object_cuts_off(spec: &Value) -> Value {
 /// A node that has the first object of the file, and refuses to create it again.
 fn node_with_first_object() -> (TestNode, String) {
     let node = TestNode::with(&[HEP1]);
+    let field = json!({"path": "operations[0].object", "reason": [{"text": "it exists"}]});
     let cause = json!({"field": "operations[0].object", "reason": "AlreadyExists", "message": "it exists"});
-    node.answers(
-        DRY_RUN,
-        409,
-        json!({"kind": "Status", "code": 409, "message": "refused", "details": {"causes": [cause]}}),
-    );
+    let refusal = json!({"kind": "Status", "code": 409, "message": "refused", "details": {"causes": [cause]}, "failure": {"invalidFields": [field]}});
+    node.answers(DRY_RUN, 409, refusal);
 
     let (node, _) = ready_for_trial(node);
     let file = node.file("two.yaml", &documents(&[HEP1, HEP2]));

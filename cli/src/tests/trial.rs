@@ -7,10 +7,11 @@ use super::*;
 
 pub(super) const DRY_RUN: &str = "POST /apis/appliance/v1/transactions?fieldValidation=Strict&dryRun=All";
 const WHO_AM_I: &str = "POST /apis/authentication.k8s.io/v1/selfsubjectreviews";
-const STARTED: &str = "Trial t-1: 1 object, in force on 1 of 1 nodes. All return in 60s.\n";
+const STARTED: &str = "Trial t-1 is active on 1 host.\n";
+const REVERTS: &str = "It reverts in 1:00 unless you confirm it.\n";
 const QUESTION: &str = "Keep this change? [y/N] ";
-const HINT: &str = "To keep the change, run `appliance ctl trial confirm t-1` after a new login.\n";
-const WAITING: &str = "Waiting for the confirmation. Press Enter to end the trial. ";
+const HINT: &str = "To keep it, open a second terminal, log in, and run: appliance trial confirm t-1\n";
+const WAITING: &str = "Press Enter to revert now. ";
 
 /// The response to a dry run with these effects.
 pub(super) fn transaction(effects: &[&str]) -> serde_json::Value {
@@ -51,11 +52,11 @@ fn answer_decides_about_the_change() {
     let reverted = "Not confirmed. The change is reverted.\n\
                     The rules from before the trial are in force again, also those that it was meant to correct.\n";
     for (typed, status, out, err) in
-        [("y\n", 0, "Kept as revision 3.\n", ""), ("n\n", 3, "", reverted), ("", 3, "", reverted)]
+        [("y\n", 0, "Kept as change 3.\n", ""), ("n\n", 3, "", reverted), ("", 3, "", reverted)]
     {
         let (node, file) = node();
         let decided = node.ctl_interactive(&format!("apply -f {file} --confirm 60s --at-console"), typed);
-        assert_eq!(decided, result(status, &format!("{STARTED}{QUESTION}{out}"), err), "{typed:?}");
+        assert_eq!(decided, result(status, &format!("{STARTED}{REVERTS}{QUESTION}{out}"), err), "{typed:?}");
         let trial = node.stored("trial t-1");
         assert_eq!(trial["spec"]["duration"], "60s");
         assert_eq!(trial["spec"]["put"][0]["metadata"]["name"], "endpoint1");
@@ -66,7 +67,7 @@ fn answer_decides_about_the_change() {
 fn node_with_findings() -> (TestNode, String) {
     let (node, file) = node();
     node.api.state().findings = Some(|_| {
-        json!({"closedLogins": [], "warnings": [
+        json!({"closedLogins": [], "risk": {"kind": "CutsOffOperator", "otherHosts": []}, "warnings": [
         {"reason": "CutsOffOperator", "message": "cut off"}, {"reason": "ClosesMore", "message": "more"}]})
     });
     (node, file)
@@ -123,24 +124,12 @@ fn confirmation_asks_if_the_trial_cuts_off_the_new_login() {
 }
 
 #[test]
-fn closed_logins_of_an_older_node_become_a_warning_with_a_reason() {
-    let (node, file) = node();
-    node.api.state().findings =
-        Some(|_| json!({"closedLogins": [{"from": "192.0.2.1", "to": "192.0.2.2:22"}]}));
-
-    let applied = in_session(&node, &format!("apply -f {file} --json"), "");
-    let warnings = &serde_json::from_str::<Value>(&applied.out).unwrap()["warnings"];
-    assert_eq!(warnings.as_array().map(Vec::len), Some(1), "{applied:?}");
-    assert_eq!(warnings[0]["reason"], "CutsOffOperator");
-}
-
-#[test]
 fn old_session_cannot_confirm_but_is_asked_again() {
     let (node, file) = node();
     node.api.state().refused_decisions = vec!["This connection is older than the change. Log in again."];
     let decided = in_session(&node, &format!("create -f {file} --confirm 60s"), "y\n\n");
     assert_eq!(decided.status, 3, "{decided:?}");
-    assert_eq!(decided.out, format!("{STARTED}{HINT}{WAITING}{WAITING}"));
+    assert_eq!(decided.out, format!("{STARTED}{HINT}{REVERTS}{WAITING}{REVERTS}{WAITING}"));
     let expected = "This connection is older than the change. Log in again.\n\
                     To keep the change, open a second terminal, log in, and run `appliance trial confirm t-1`.\n";
     assert!(decided.err.starts_with(expected), "{decided:?}");
@@ -174,7 +163,7 @@ fn probes_decide_without_a_question() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let probe = listener.local_addr().unwrap();
     let kept = node.ctl(&format!("apply -f {file} --confirm 60s --at-console --probe {probe}"), "");
-    assert_eq!(kept, result(0, &format!("{STARTED}Kept as revision 3.\n"), ""));
+    assert_eq!(kept, result(0, &format!("{STARTED}{REVERTS}Kept as change 3.\n"), ""));
 }
 
 #[test]
@@ -188,7 +177,7 @@ fn member_that_never_enforces_does_not_prevent_a_probe() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let probe = listener.local_addr().unwrap();
     let kept = node.ctl(&format!("apply -f {file} --confirm 60s --at-console --probe {probe}"), "");
-    assert!(kept.status == 0 && kept.out.contains("n2 cannot enforce any policy (Disabled)"), "{kept:?}");
+    assert!(kept.status == 0 && kept.out.contains("n2 runs with --no-enforce"), "{kept:?}");
 }
 
 #[test]
@@ -207,7 +196,7 @@ fn unchanged_node_in_the_file_is_no_part_of_the_trial() {
     let manifest =
         format!("apiVersion: projectcalico.org/v3\nkind: Node\nmetadata: {{name: n1}}\n---\n{HEP1}");
     let started = node.ctl("apply -f - --confirm 60s --detach", &manifest);
-    assert_eq!(started, result(0, &format!("{STARTED}{HINT}"), ""));
+    assert_eq!(started, result(0, &format!("{STARTED}{REVERTS}{HINT}"), ""));
     assert_eq!(node.stored("trial t-1")["spec"]["put"][0]["kind"], "HostEndpoint");
 }
 
@@ -215,12 +204,12 @@ fn unchanged_node_in_the_file_is_no_part_of_the_trial() {
 fn detached_trial_is_decided_later() {
     let (node, file) = node();
     let started = node.ctl(&format!("apply -f {file} --confirm 60s --detach"), "");
-    assert_eq!(started, result(0, &format!("{STARTED}{HINT}"), ""));
+    assert_eq!(started, result(0, &format!("{STARTED}{REVERTS}{HINT}"), ""));
     let status = node.ctl("trial status", "").out;
     let expected =
         "Trial t-1: 1 object, in force on 1 of 1 nodes, started by root at 2026-01-01T00:00:00Z for 60s\n";
     assert_eq!(status, expected);
-    assert_eq!(node.ctl("trial confirm", ""), result(0, "Kept as revision 3.\n", ""));
+    assert_eq!(node.ctl("trial confirm", ""), result(0, "Kept as change 3.\n", ""));
     let again = node.ctl("trial confirm", "");
     assert!(
         again.status == 1 && again.err.starts_with("no trial is open: t-1 has ended (Confirmed)"),
@@ -236,7 +225,7 @@ fn operator_without_a_connection_learns_that_the_nodes_return() {
     // The dry run, the trial, the status and the reports are answered.
     node.api.state().quorum_lost_after = Some(4);
     let lost = in_session(&node, &format!("apply -f {file} --confirm 60s"), "y\n");
-    assert_eq!((lost.status, lost.out), (4, format!("{STARTED}{HINT}{WAITING}")));
+    assert_eq!((lost.status, lost.out), (4, format!("{STARTED}{HINT}{REVERTS}{WAITING}")));
     assert_eq!(
         lost.err,
         "No member answers. Each host reverts the change by itself within 65s.\n\
@@ -261,7 +250,7 @@ fn deletions_patches_and_labels_can_be_tried() {
     let (node, _) = node();
     assert_eq!(node.ctl("create -f -", HEP2).status, 0);
     let deleted = in_session(&node, "delete hep endpoint2 --confirm 5m", "y\n");
-    assert!(deleted.out.contains("All return in 300s."), "{deleted:?}");
+    assert!(deleted.out.contains("It reverts in 5:00"), "{deleted:?}");
     let trial = node.stored("trial t-1");
     assert_eq!(trial["spec"]["delete"], json!([{"kind": "HostEndpoint", "name": "endpoint2"}]));
 

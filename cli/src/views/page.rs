@@ -10,7 +10,7 @@ use serde::Serialize;
 use unicode_width::UnicodeWidthStr;
 
 use super::screen::{Mark, Screen, Tone};
-use crate::facts::fact::{Fact, FactKind};
+use crate::facts::fact::{Fact, Severity};
 
 /// The indentation of everything below a heading.
 pub(crate) const INDENT: usize = 2;
@@ -169,15 +169,15 @@ impl Page {
 
     /// Facts with their titles in one column.
     pub(crate) fn facts(&mut self, facts: &[Fact]) {
-        let widths = facts.iter().map(|fact| fact.kind.title().width());
+        let widths = facts.iter().map(|fact| fact.title.width());
         let title_width = widths.filter(|width| *width <= TITLE_WIDTH_MAX).max().unwrap_or_default();
         let start = INDENT + title_width + ": ".len();
 
-        for Fact { kind, text } in facts {
+        for Fact { title, text, severity } in facts {
             self.advance_to(INDENT);
-            self.write(&[Span::new(format!("{}: ", kind.title()), Tone::Faint)], INDENT);
+            self.write(&[Span::new(format!("{title}: "), Tone::Faint)], INDENT);
             self.blanks = self.blanks.max(start.saturating_sub(self.column));
-            self.write(&Span::of_message(text, tone_of(kind)), start.min(self.screen.width / 3));
+            self.write(&Span::of_message(text, tone_of(*severity)), start.min(self.screen.width / 3));
             self.end_line();
         }
     }
@@ -324,11 +324,11 @@ impl Page {
     }
 }
 
-fn tone_of(kind: &FactKind) -> Tone {
-    match kind {
-        FactKind::Problem => Tone::Bad,
-        FactKind::Trial | FactKind::OtherFirewall | FactKind::NotForwarded => Tone::Warning,
-        _ => Tone::Plain,
+fn tone_of(severity: Severity) -> Tone {
+    match severity {
+        Severity::Information => Tone::Plain,
+        Severity::Warning => Tone::Warning,
+        Severity::Problem => Tone::Bad,
     }
 }
 

@@ -10,6 +10,7 @@ use super::page::{INDENT, Page, Span};
 use super::screen::{Screen, Tone};
 use crate::facts::plan::{self, PlanRow, PlanTable, Sign};
 use crate::facts::preview;
+use crate::output::wrapped_text;
 
 /// Blanks between two columns.
 const GAP: usize = 2;
@@ -167,14 +168,7 @@ fn narrow(columns: &mut [Column<'_>], room: usize) {
 }
 
 fn wrap(text: &str, width: usize) -> Vec<String> {
-    let mut lines: Vec<String> = Vec::new();
-    for word in text.split(' ').filter(|word| !word.is_empty()) {
-        match lines.last_mut() {
-            Some(line) if format!("{line} {word}").width() <= width => *line += &format!(" {word}"),
-            _ => lines.push(word.to_owned()),
-        }
-    }
-    lines
+    wrapped_text::wrap(text, width).lines().map(str::to_owned).collect()
 }
 
 fn widest<'a>(texts: impl Iterator<Item = &'a str>) -> usize {

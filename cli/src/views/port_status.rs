@@ -7,10 +7,9 @@ use super::hosts;
 use super::page::Page;
 use super::port_cells::{lines, reason_cell, state_cell};
 use super::screen::{Screen, Tone};
-use super::status::{BLOCKS_MAX, cluster_facts, remarks};
+use super::status::{BLOCKS_MAX, blocked, open_trial, remarks};
 use super::table::{cell, plain};
 use crate::facts::clock::Clock;
-use crate::facts::fact::FactKind;
 use crate::facts::port_rows::PortRow;
 
 pub(crate) fn render(
@@ -45,8 +44,8 @@ pub(crate) fn render(
     }
 
     // The blocks and the trial qualify the table: its clients include blocked addresses, and its rules include those of an open trial.
-    let mut facts = cluster_facts(status, clock, screen.detail(false).limit(BLOCKS_MAX));
-    facts.retain(|fact| matches!(fact.kind, FactKind::Blocked | FactKind::Trial));
+    let mut facts = vec![blocked(status, clock, screen.detail(false).limit(BLOCKS_MAX))];
+    facts.extend(open_trial(status));
     page.facts(&facts);
 
     hosts.iter().for_each(|(host, _)| remarks(&mut page, host));

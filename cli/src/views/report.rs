@@ -10,7 +10,7 @@ use super::table::{Cell, plain};
 use super::words::duration;
 use crate::facts::clock::Clock;
 use crate::facts::detail::Detail;
-use crate::facts::fact::{Fact, FactKind};
+use crate::facts::fact::Fact;
 use crate::facts::open_ports::open_cluster_ports;
 use crate::facts::port_rows::{self, PortState};
 use crate::facts::reason::Reason;
@@ -40,7 +40,7 @@ fn add_host(page: &mut Page, host: &HostExposure, table: &AccessTable, clock: Cl
     let exemptions = host.exposure.without_rule.iter().flat_map(|exemptions| &exemptions.incoming);
     let texts = Vec::from_iter(exemptions.map(|exemption| exemption.describe()));
     if !texts.is_empty() && !host.state().is_unprotected() {
-        page.facts(&[Fact::new(FactKind::AlsoOpen, texts.join(", "))]);
+        page.facts(&[Fact::new("Also open", texts.join(", "))]);
     }
     page.facts(open_cluster_ports(&host.exposure).as_slice());
     for doubt in port_rows::doubts(table) {

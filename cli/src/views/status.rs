@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_analysis::access::{Cause, Ports, Unknown};
 use appliance_analysis::exposure::{Block, Exemption, Exposure, HostExposure, ListedNat, RuleExposure};
-use appliance_protocol::queries::exposure::ExposureStatus;
+use appliance_protocol::queries::exposure::{ExposureStatus, OpenTrial};
 use appliance_resources::Message;
 use appliance_resources::blocks::list_age::ListAge;
 use appliance_resources::expiry::Time;
@@ -21,7 +21,7 @@ use super::screen::{Mark, Screen, Tone};
 use super::table::{Cell, plain};
 use super::words::{countdown, many};
 use crate::facts::clock::Clock;
-use crate::facts::fact::{Fact, FactKind};
+use crate::facts::fact::Fact;
 use crate::facts::host;
 use crate::facts::open_ports::open_cluster_ports;
 use crate::facts::port_rows::{self, NOT_KNOWN, PortRow, PortState};
@@ -138,58 +138,50 @@ pub(super) fn labels(host: &HostExposure) -> String {
 
 /// The blocks, the lists and the open trial.
 pub(super) fn cluster_facts(status: &ExposureStatus, clock: Clock, blocks_max: usize) -> Vec<Fact> {
-    let age = |name: &str| {
-        status.lists.iter().find(|list| list.name == name).and_then(|list| list_age(list, clock))
-    };
-    let shown = &status.blocks[..blocks_max.min(status.blocks.len())];
-
-    let mut blocks = Vec::from_iter(
-        shown.iter().map(|one| block(one, if one.list { age(&one.name) } else { None }, clock)),
-    );
-    let more = status.blocks.len() - shown.len() + status.more_blocks;
-    if more > 0 {
-        blocks.push(format!("and {}", many(more, "more", "more")));
-    }
-
-    let mut facts = vec![Fact::new(
-        FactKind::Blocked,
-        if blocks.is_empty() { "nothing".to_owned() } else { blocks.join(", ") },
-    )];
+    let mut facts = vec![blocked(status, clock, blocks_max)];
     if !status.never_blocked.is_empty() {
-        facts.push(Fact::new(FactKind::NeverBlocked, first_names(&status.never_blocked, blocks_max)));
+        facts.push(Fact::new("Never blocked", first_names(&status.never_blocked, blocks_max)));
     }
 
     // A list that is shown among the blocks has its age there, and needs no line of its own.
     for list in &status.lists {
-        if !shown.iter().any(|block| block.list && block.name == list.name) {
+        if !status.blocks.iter().take(blocks_max).any(|block| block.list && block.name == list.name) {
             let age = list_age(list, clock).map(|age| format!(" ({age})")).unwrap_or_default();
-            facts.push(Fact::new(FactKind::List, format!("{}{age}", list.name)));
+            facts.push(Fact::new("List", format!("{}{age}", list.name)));
         }
-        facts.extend(
-            list.left_out.iter().map(|note| Fact::new(FactKind::Note, format!("list {}: {note}", list.name))),
-        );
+        let of_list = Message::from(format!("list {}: ", list.name));
+        facts.extend(list.left_out.iter().map(|note| Fact::new("Note", of_list.clone().then(note))));
         if let Some(problem) = &list.problem {
-            let problem = Message::received(&list.problem_parts, problem);
-            facts.push(Fact::new(
-                FactKind::Problem,
-                Message::from(format!("list {}: ", list.name)).then(problem),
-            ));
+            facts.push(Fact::problem(of_list.then(Message::received(&list.problem_parts, problem))));
         }
     }
 
-    if let Some(trial) = &status.trial {
-        let state = match host::hosts_without_trial(status) {
-            hosts if hosts.is_empty() => "is included above".to_owned(),
-            hosts => format!("is not active on {hosts}"),
-        };
-        let time = countdown(trial.seconds_left);
-        let text = format!("{} {state}. It reverts within {time} unless you confirm it: ", trial.name);
-        facts.push(Fact::new(
-            FactKind::Trial,
-            Message::from(text).ctl(format!("trial confirm {}", trial.name)),
-        ));
-    }
+    facts.extend(open_trial(status));
     facts
+}
+
+pub(super) fn blocked(status: &ExposureStatus, clock: Clock, blocks_max: usize) -> Fact {
+    let age = |name: &str| list_age(status.lists.iter().find(|list| list.name == name)?, clock);
+    let describe = |one: &Block| block(one, if one.list { age(&one.name) } else { None }, clock);
+
+    let mut blocks = Vec::from_iter(status.blocks.iter().take(blocks_max).map(describe));
+    let more = status.blocks.len() - blocks.len() + status.more_blocks;
+    if more > 0 {
+        blocks.push(format!("and {}", many(more, "more", "more")));
+    }
+    Fact::new("Blocked", if blocks.is_empty() { "nothing".to_owned() } else { blocks.join(", ") })
+}
+
+pub(super) fn open_trial(status: &ExposureStatus) -> Option<Fact> {
+    let OpenTrial { name, seconds_left } = status.trial.as_ref()?;
+    let state = match host::hosts_without_trial(status) {
+        hosts if hosts.is_empty() => "is included above".to_owned(),
+        hosts => format!("is not active on {hosts}"),
+    };
+
+    let text =
+        format!("{name} {state}. It reverts within {} unless you confirm it: ", countdown(*seconds_left));
+    Some(Fact::warning("Trial", Message::from(text).ctl(format!("trial confirm {name}"))))
 }
 
 /// The first lines: the state of the host with its labels, its defaults, and its problems.
@@ -337,7 +329,7 @@ fn open_without_row(host: &HostExposure, standard: &[PortRow<'_>], is_wide: bool
     }
     incoming.extend(exposure.without_rule.iter().flat_map(|exemptions| texts(&exemptions.incoming)));
 
-    let mut facts = vec![Fact::new(FactKind::AlsoOpen, incoming.join(", "))];
+    let mut facts = vec![Fact::new("Also open", incoming.join(", "))];
     facts.extend(open_cluster_ports(exposure));
 
     let outgoing_rules = || exposure.endpoints.iter().flat_map(|endpoint| &endpoint.outgoing);
@@ -347,7 +339,7 @@ fn open_without_row(host: &HostExposure, standard: &[PortRow<'_>], is_wide: bool
     if let Some(exemptions) = &exposure.without_rule
         && (lacks_default || has_own_rules || is_wide)
     {
-        facts.push(Fact::new(FactKind::AlwaysOut, texts(&exemptions.outgoing).join("; ")));
+        facts.push(Fact::new("Always out", texts(&exemptions.outgoing).join("; ")));
     }
 
     facts.retain(|fact| !fact.text.is_empty());

@@ -424,7 +424,7 @@ mod tests {
         let remarks = json!([{"kind": "TrialLeftOut", "text": "one"}, {"kind": "Later", "text": "two"}]);
         let step = json!({"policy": {"kind": "GlobalNetworkPolicy", "name": "p"}, "action": "Deny",
             "command": "deny 80", "revision": 7, "author": "ana", "time": "", "reason": reason});
-        let half = json!({"steps": [step], "why": "three", "remedy": "four",
+        let half = json!({"steps": [step], "decidedBy": {"type": "step", "index": 0}, "why": "three", "remedy": "four",
             "advice": {"kind": "RemoveDeny", "command": "five"}});
 
         let expected = format!(
@@ -443,7 +443,7 @@ x Denied at db1 by three
     fn drop_by_another_program_replaces_the_tick() {
         let half =
             json!({"node": "db1", "verdict": "Allow", "why": "two", "decidedBy": {"type": "noDenial"}});
-        let with_half = "! one.\n  It is allowed at db1: two.\n  From web1 to db1:80\n";
+        let with_half = "! one.\n  It is allowed at db1: no rule denies it.\n  From web1 to db1:80\n";
 
         for (halves, expected) in [(json!([half]), with_half), (json!([]), "! one.\n")] {
             let remarks = json!([{"kind": "ForeignDrop", "text": "one"}]);
@@ -467,7 +467,7 @@ x Denied at db1 by three
 
             let expected = format!(
                 "! Not known: one.
-  Without that NAT, it is {word} at db1: two.
+  Without that NAT, it is {word} at db1: no rule denies it.
   From web1 to db1:80
   To see what happens to a real packet, add --live.
 "
@@ -484,7 +484,7 @@ x Denied at db1 by three
     fn silent_host_comes_first_and_each_needed_command_is_listed() {
         let advice =
             json!({"kind": "Unblock", "command": "one", "further": [{"kind": "Allow", "command": "two"}]});
-        let half = json!({"steps": [{"check": "blocked", "action": "Deny"}], "remedy": "", "advice": advice});
+        let half = json!({"steps": [{"check": "blocked", "action": "Deny"}], "decidedBy": {"type": "step", "index": 0}, "remedy": "", "advice": advice});
 
         let expected = "db1 does not answer. The rules in force there can differ from this answer.
 x Denied at db1: the address is blocked.
@@ -506,7 +506,10 @@ x Denied at db1: the address is blocked.
             let rule = json!({"action": "Allow", "protocol": "TCP", "destination": {"ports": [80]}});
             let closest = json!({"content": rule, "mismatch": mismatch, "message": "differs"});
 
-            let shown = denied(json!({}), json!({"steps": [closest, {"check": "end", "action": "Deny"}]}));
+            let shown = denied(
+                json!({}),
+                json!({"steps": [closest, {"check": "end", "action": "Deny"}], "decidedBy": {"type": "step", "index": 1}}),
+            );
             assert!(shown.ends_with(expected), "{shown}");
         }
     }

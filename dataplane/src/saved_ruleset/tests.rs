@@ -100,13 +100,11 @@ async fn last_revision_is_known_unless_the_file_is_damaged() {
         assert_eq!(last_revision(directory.path()), Some(revision));
     }
     let file = directory.path().join(REVISION_FILE);
-    let incomplete = ["", "10", "x\n"].map(|text| text.as_bytes().to_vec());
+    let incomplete = ["", "10", "57\n", "x\n"].map(|text| text.as_bytes().to_vec());
     for damaged in with_flipped_bits(&fs::read(&file).unwrap()).chain(incomplete) {
         fs::write(&file, &damaged).unwrap();
         assert_eq!(last_revision(directory.path()), None, "{damaged:?}");
     }
-    fs::write(&file, "57\n").unwrap();
-    assert_eq!(last_revision(directory.path()), Some(57), "as older versions wrote it");
 }
 
 #[tokio::test]

@@ -108,7 +108,7 @@ fn unknown_kinds_and_other_values_are_refused() {
         (
             "apiVersion: v1\nkind: hostEndpoint\n",
             "f.yaml:2 (document 1): unknown resource type (hostEndpoint) and/or version (v1); v1 is the old calicoctl \
-             format, which `appliance ctl convert` converts",
+             format, which `appliance convert` converts",
         ),
         (
             "kind: Tier\n",

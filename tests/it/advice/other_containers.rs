@@ -38,7 +38,7 @@ fn advice_for_a_port_of_podman_opens_only_that_port_to_the_clients_of_the_rule()
     site.shell(&format!("appliance {rule} --wait; appliance allow 8080/tcp --on lan0 --for 1h --wait"));
 
     let views = [VIEWS[0], VIEWS[1], "trace 10.1.0.2 10.1.0.1:8080"];
-    let beginning = "needs --past-docker: appliance ctl ";
+    let beginning = "needs --past-docker: appliance ";
     let advised =
         views.map(|view| between(&wait_for(&site, view, beginning, true), beginning, "\n").to_owned());
     assert!(
@@ -66,7 +66,7 @@ fn advice_for_guests_of_incus_opens_only_their_way_out() {
         ip route replace default via 10.1.0.2 dev bridge0; ip route replace default via fd01::2 dev bridge0",
     );
 
-    let beginning = "pass Docker: appliance ctl ";
+    let beginning = "pass Docker: appliance ";
     let traced = wait_for(&site, "trace 10.2.0.2 10.1.0.2:80", beginning, true);
     let opened = site.opened_by(&format!("appliance {} --wait", between(&traced, beginning, "\n")));
 

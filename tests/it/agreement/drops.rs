@@ -52,8 +52,7 @@ pub(super) fn check(
         }
         [flow] if flow["allowedNow"] == true => Some("drops calls a lost packet allowed now"),
         [flow] => {
-            if let Some(rule) =
-                flow["remedy"].as_str().and_then(|text| text.strip_prefix("appliance ctl allow "))
+            if let Some(rule) = flow["remedy"].as_str().and_then(|text| text.strip_prefix("appliance allow "))
             {
                 remedies.insert(format!("allow {}", rule.replace('\'', "")), packet.probe.clone());
             }

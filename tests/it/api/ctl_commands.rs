@@ -125,7 +125,7 @@ fn completed(node: &Node, line: &[&str]) -> CommandOutput {
     let words: String = line.iter().map(|word| format!("'{word}' ")).collect();
     let last = line.last().expect("a word");
     let script = format!(
-        "PATH={folder}:$PATH; source <(appliance ctl completion bash); COMP_WORDS=({words}); \
+        "PATH={folder}:$PATH; source <(appliance completion bash); COMP_WORDS=({words}); \
          COMP_CWORD=$((${{#COMP_WORDS[@]}} - 1)); COMP_TYPE=9; _clap_complete_appliance appliance '{last}'; \
          printf '%s\\n' \"${{COMPREPLY[@]}}\""
     );

@@ -171,7 +171,7 @@ fn host_that_a_copy_has_replaced_is_reported_and_gets_its_place_back() {
     start_in_place_of(&cluster, real, &mut copy);
     cluster.nodes[real].spawn();
 
-    let alarm = "has taken its place as h2. To give the place back, run `appliance ctl member remove h2`";
+    let alarm = "has taken its place as h2. To give the place back, run `appliance member remove h2`";
     for (number, command) in [(real, &["status"][..]), (0, &["cluster", "check"])] {
         cluster.eventually("the alarm", || cluster.ctl(number, command).out, |text| text.contains(alarm));
     }

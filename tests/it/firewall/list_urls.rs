@@ -100,7 +100,7 @@ fn bad_download_keeps_the_list_until_it_is_accepted() {
         assert_has(&ctl(node, "refresh feed").failure(), &[expected]);
         assert_eq!(content(node, "feed"), "192.0.2.1 192.0.2.3 192.0.2.5");
     }
-    wait_for_finding(node, "accept it: appliance ctl refresh feed --accept");
+    wait_for_finding(node, "accept it: appliance refresh feed --accept");
     let before = testbed.revision();
     change(node, "refresh feed --accept");
     assert_eq!(content(node, "feed"), "192.0.2.1");

@@ -63,7 +63,7 @@ fn network_that_is_never_blocked_leaves_stored_and_later_blocks() {
 
     apply_settings(node, "requireTrial: true, neverBlock: [172.17.0.3, 192.0.2.7]");
     eventually_true("the leader changes the list", || testbed.h2_reaches(22));
-    wait_for_finding(node, "To end it: appliance ctl unblock 192.0.2.0/24");
+    wait_for_finding(node, "To end it: appliance unblock 192.0.2.0/24");
 }
 
 #[test]

@@ -159,7 +159,7 @@ fn each_way_to_narrow_ssh_needs_a_trial_or_now() {
 fn file_as_people_save_it_means_the_same_and_a_bad_line_is_named() {
     let testbed = protected();
     let node = &testbed.node;
-    let pasted = "\u{feff}# web\r\n\r\nsudo appliance ctl protect H1 --allow https --yes\r\n  allow 8055/tcp \\ \r\n\t--to h1 # why\r\n";
+    let pasted = "\u{feff}# web\r\n\r\nsudo appliance protect H1 --allow https --yes\r\n  allow 8055/tcp \\ \r\n\t--to h1 # why\r\n";
     applied(sync(node, "--yes", pasted));
     assert_eq!(exported(node), "protect h1 --ssh-port 22\nallow 443/tcp --to h1\nallow 8055/tcp --to h1\n");
     let before = objects(node);

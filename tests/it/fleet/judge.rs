@@ -239,7 +239,7 @@ impl Fleet<'_> {
     /// Runs the commands that admit a device.
     fn admit(&mut self, problems: &[String]) {
         let advice =
-            Regex::new(r"cannot join as (\w+).*appliance ctl ((member replace|token create).*)").unwrap();
+            Regex::new(r"cannot join as (\w+).*appliance ((member replace|token create).*)").unwrap();
 
         for found in problems.iter().filter_map(|problem| advice.captures(problem)) {
             let (name, line) = (&found[1], &found[2]);

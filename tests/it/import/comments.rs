@@ -5,7 +5,7 @@ use std::fs;
 use appliance_resources::protection::short_hash;
 use appliance_tests::testbed::Testbed;
 
-const COMMENT: &str = "kept from an older policy until 2030-01-01T00:00:00Z  # `see`: appliance ctl status.";
+const COMMENT: &str = "kept from an older policy until 2030-01-01T00:00:00Z  # `see`: appliance status.";
 
 #[test]
 fn preview_and_refusal_keep_the_comments() {

@@ -146,7 +146,7 @@ fn plan_names_a_local_resolver_with_the_rule_that_it_needs() {
     let plan = plan();
     let line = plan.lines().find(|line| line.contains("Local resolver")).expect(&plan);
     internet.change(protect);
-    internet.change(line.split_once("appliance ctl ").expect(line).1);
+    internet.change(line.split_once("appliance ").expect(line).1);
 
     let server = IpAddr::from(internet.x.ipv4);
     let _other = Resolver::start(&internet.x.namespace, &[server]);

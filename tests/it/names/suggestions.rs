@@ -68,7 +68,7 @@ fn suggested_rules_keep_apt_and_curl_working_while_the_addresses_rotate() {
     let drops = eventually("both names", drops, |out| {
         out.contains("deb.example.org (") && out.contains("api.example.com (")
     });
-    assert_has(&drops, &["appliance ctl allow 8080/tcp --out --from h1 --to deb.example.org"]);
+    assert_has(&drops, &["appliance allow 8080/tcp --out --from h1 --to deb.example.org"]);
     let commands = internet.ctl("suggest --commands").success();
     let lines: Vec<&str> = commands.lines().filter(|line| !line.starts_with('#')).collect();
     assert_eq!(lines, ["allow 8080/tcp --out --from h1 --to api.example.com,deb.example.org"], "{commands}");

@@ -33,7 +33,7 @@ fn installation_has_units_pages_and_completion_and_keeps_the_configuration() {
 
     let prefix = prefix.display();
     let complete = format!(
-        "PATH={prefix}/bin; . {prefix}/share/bash-completion/completions/appliance; COMP_WORDS=(appliance ctl lea); COMP_CWORD=2; \
+        "PATH={prefix}/bin; . {prefix}/share/bash-completion/completions/appliance; COMP_WORDS=(appliance lea); COMP_CWORD=2; \
          _clap_complete_appliance appliance lea 2>/dev/null; echo ${{COMPREPLY[*]}}; complete -p calicoctl"
     );
     assert_eq!(program("bash", &["-c", &complete]).out, "leave leader\n");

@@ -143,7 +143,7 @@ fn check_names_each_problem_with_a_command_and_is_quiet_without_one() {
             found.code == 1 && found.out.lines().any(|line| line.contains(problem) && line.contains(command))
         });
     };
-    assert_finds("h1 is unprotected", "appliance ctl apply");
+    assert_finds("h1 is unprotected", "appliance apply");
     testbed.node.apply(BARE);
     eventually("no problem", check, |found| found.code == 0 && found.out.is_empty() && found.err.is_empty());
     for repairs in 1..=3 {
@@ -154,7 +154,7 @@ fn check_names_each_problem_with_a_command_and_is_quiet_without_one() {
             |report| report["status"]["drift"]["repairs"] == repairs,
         );
     }
-    assert_finds("changed the rules of h1 3 times", "appliance ctl describe nodereport h1");
+    assert_finds("changed the rules of h1 3 times", "appliance describe nodereport h1");
 }
 
 #[test]

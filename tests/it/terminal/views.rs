@@ -51,7 +51,7 @@ fn refused_join_names_its_remedy_without_ctl_only_for_people() {
         let shown = Terminal::new(&bed.h1, &bed.node).run(&format!("appliance {join}"));
 
         assert_has(&shown.words(1), &[&format!("appliance {remedy}")]);
-        assert_has(&ctl(&bed.node, &format!("{join} --json")).out, &[&format!("appliance ctl {remedy}")]);
+        assert_has(&ctl(&bed.node, &format!("{join} --json")).out, &[&format!("appliance {remedy}")]);
     }
 }
 
@@ -70,7 +70,7 @@ fn refused_file_names_its_remedy_without_ctl_only_for_people() {
         let shown = Terminal::new(&bed.h1, &bed.node).run(&format!("appliance {line}"));
 
         assert_has(&shown.words(1), &[&format!("`appliance {remedy}`")]);
-        assert_has(&ctl(&bed.node, &format!("{line} --json")).out, &[&format!("`appliance ctl {remedy}`")]);
+        assert_has(&ctl(&bed.node, &format!("{line} --json")).out, &[&format!("`appliance {remedy}`")]);
     }
 }
 

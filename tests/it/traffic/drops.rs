@@ -115,7 +115,7 @@ fn printed_command_admits_a_denied_flow() {
             eventually("a denied flow", flows, |flows| flows[0].is_object()).as_array().expect("flows")
         {
             assert!(flow["advice"].is_null(), "a 0.5.0 client cannot read this flow: {flow}");
-            change(&bed.node, &flow["remedy"].as_str().expect("a command")["appliance ctl ".len()..]);
+            change(&bed.node, &flow["remedy"].as_str().expect("a command")["appliance ".len()..]);
         }
     };
     admit("--port https");

@@ -45,9 +45,7 @@ impl Step {
     pub fn has_terminal(&self) -> bool {
         let starts = |start: &str| self.command.starts_with(start);
 
-        (starts("appliance ") || starts("ssh -t "))
-            && !starts("appliance ctl ")
-            && !self.command.ends_with('&')
+        (starts("appliance ") || starts("ssh -t ")) && !starts("appliance ") && !self.command.ends_with('&')
     }
 }
 

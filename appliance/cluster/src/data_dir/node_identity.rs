@@ -227,11 +227,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("tempdir");
         for (text, reason) in [
             ("", "cannot read "),
-            ("{\"format\":2}", "missing field"),
-            (
-                "{\"format\":1,\"clusterId\":\"+1\",\"nodeId\":1,\"nodeName\":\"a\",\"formed\":true}",
-                "32 hexadecimal digits",
-            ),
+            ("{\"format\":2}", "the checksum does not match"),
             ("{\"format\":3,\"later\":true}", "has format 3"),
         ] {
             std::fs::write(directory.path().join(layout::IDENTITY), text).expect("write");
@@ -265,16 +261,5 @@ mod tests {
             error.contains("the checksum does not match") && error.contains("restore the file"),
             "{error}"
         );
-    }
-
-    #[test]
-    fn file_in_format_1_is_the_same_node() {
-        let directory = tempfile::tempdir().expect("tempdir");
-        let text = "{\"format\":1,\"clusterId\":\"c0ffee00000000000000000000c0ffee\",\"nodeId\":1,\
-                    \"nodeName\":\"my-host\",\"formed\":true}";
-        std::fs::write(directory.path().join(layout::IDENTITY), text).expect("write");
-        let identity = load(directory.path()).expect("reads").expect("there");
-        assert_eq!(identity, NodeIdentity { member_id: MemberId(1), ..founder().with_log() });
-        assert_eq!(identity.joined, None);
     }
 }

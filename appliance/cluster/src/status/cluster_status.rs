@@ -518,7 +518,7 @@ mod tests {
     }
 
     #[test]
-    fn terms_of_raft_are_only_in_the_texts_for_scripts() {
+    fn texts_have_no_terms_of_raft() {
         let alone = Status { voters: vec![1], learners: Vec::new(), peers: BTreeMap::new(), ..raft() };
         let records = [record(1, "a"), record(2, "b")];
         let hosts = BTreeMap::new();
@@ -528,9 +528,9 @@ mod tests {
         let status = StatusInputs { policy_revision: 42, feature_level: u32::MAX, ..usual }.status();
         let texts = Message::join([status.alarm_parts, status.note_parts].concat(), "\n");
 
-        for term in ["replica", "leader", "revision", "feature level"] {
-            assert!(texts.to_string().contains(term), "{term}: {texts}");
-            assert!(!texts.to_string().contains(term), "{term}: {}", texts.to_string());
+        assert!(texts.to_string().contains("a needs an upgrade"), "{texts}");
+        for term in ["leader", "revision", "feature level"] {
+            assert!(!texts.to_string().contains(term), "{term}: {texts}");
         }
     }
 

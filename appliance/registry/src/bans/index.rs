@@ -283,7 +283,7 @@ mod tests {
             Bans::default().check_count(node.registry.reader(), &[put_ban(number, Time(0))], limit)
         };
         assert!(check(3, 3).is_ok() && check(2, 1).is_ok());
-        assert!(check(3, 2).unwrap_err().to_string().contains("more than 2 bans"));
+        assert!(check(3, 2).unwrap_err().to_string().contains("more than 2 blocks"));
     }
 
     #[test]

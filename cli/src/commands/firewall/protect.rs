@@ -158,7 +158,7 @@ pub(super) async fn show_preview(
     // Record the notes about each host, and print the warnings.
     let mut lines = Vec::new();
     for (names, facts) in notes(&hosts) {
-        lines.extend(facts.iter().map(|fact| format!("{} ({names}): {}", fact.kind.title(), fact.text)));
+        lines.extend(facts.iter().map(|fact| format!("{} ({names}): {}", fact.title, fact.text)));
     }
     env.console.outcome().note_preview(&lines.join("\n"));
     env.console.note_json(|| json!({"notes": lines}));

@@ -27,7 +27,6 @@ use crate::args::traffic::Suggest;
 use crate::args::trial::TrialFlags;
 use crate::commands::stored;
 use crate::commands::trial::start;
-use crate::duration::age;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::facts::clock::Clock;
@@ -37,6 +36,7 @@ use crate::views::screen::{Screen, Tone};
 use crate::views::table::{cell, plain};
 use crate::views::words::{duration, number};
 use crate::write::change::Change;
+use crate::write::gate::{self, Objects};
 
 /// The default duration of the trial, in which the operator checks that the services still work.
 const TRIAL: Duration = Duration::from_secs(300);
@@ -144,7 +144,9 @@ async fn enforce(
 
     let usual = TrialFlags { confirm: Some(TRIAL), detach: !env.interactive, ..TrialFlags::default() };
     let flags = if args.trial.confirm.is_some() { &args.trial } else { &usual };
-    start::run(env, flags, flags.confirm.unwrap_or(TRIAL), &Change::of_plan(plan)).await
+    let (client, changes) = (start::checked_client(env, flags)?, Change::of_plan(plan));
+    let examined = gate::examine(env, &client, Objects::Planned(&changes)).await?;
+    start::run_with(env, client, flags, flags.confirm.unwrap_or(TRIAL), &examined, &changes).await
 }
 
 /// One policy with all suggested rules. Its name is derived from `hosts`, the value of `--to`.
@@ -237,8 +239,10 @@ fn rules(suggestion: &Suggestion) -> impl Iterator<Item = (&SuggestedRule, Polic
 
 /// The comments before the rules.
 fn head(suggestion: &Suggestion) -> String {
-    let hosts =
-        suggestion.hosts.iter().map(|(host, seconds)| format!("{host} in the last {}", age(*seconds)));
+    let hosts = suggestion
+        .hosts
+        .iter()
+        .map(|(host, seconds)| format!("{host} in the last {}", duration((*seconds).into())));
     let mut text = format!("# What was answered by {}.\n", first_names(hosts, COMMENT_HOSTS_MAX));
     text.extend(suggestion.notes.iter().map(|note| format!("# Note: {}\n", printable(note))));
     text
@@ -247,7 +251,7 @@ fn head(suggestion: &Suggestion) -> String {
 /// The comment before a rule.
 fn comment(SuggestedRule { connections, last_seconds_ago, .. }: &SuggestedRule) -> String {
     let plural = if *connections == 1 { "" } else { "s" };
-    format!("# {connections} connection{plural}, the last {} ago\n", age(*last_seconds_ago))
+    format!("# {connections} connection{plural}, the last {} ago\n", duration((*last_seconds_ago).into()))
 }
 
 /// The lines for a rules file.

@@ -38,19 +38,7 @@ pub(crate) struct Started {
     pub(crate) named: Named,
 }
 
-/// Tries the changes of a command for this time.
-pub(crate) async fn run(
-    env: &mut Environment,
-    flags: &TrialFlags,
-    duration: Duration,
-    changes: &[Change],
-) -> Result<ExitStatus, CommandError> {
-    let client = checked_client(env, flags)?;
-    let examined = gate::examine(env, &client, Objects::Planned(changes)).await?;
-    run_with(env, client, flags, duration, &examined, changes).await
-}
-
-/// Like `run`, for a write in YAML. It first prints the warnings about the effect, which the planner has already given for a command.
+/// Tries a write in YAML for this time. It first prints the warnings about its effect.
 pub(crate) async fn run_yaml(
     env: &mut Environment,
     flags: &TrialFlags,
@@ -62,7 +50,7 @@ pub(crate) async fn run_yaml(
     run_with(env, client, flags, duration, &examined, changes).await
 }
 
-/// Like `run`, for a command that has a [`checked_client`] and has examined its changes already.
+/// Like `run_yaml`, for a command that has a [`checked_client`] and has examined its changes already.
 pub(crate) async fn run_with(
     env: &mut Environment,
     client: Client,

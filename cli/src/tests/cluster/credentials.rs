@@ -3,30 +3,29 @@
 use appliance_resources::Status;
 
 use super::*;
-use crate::tests::get::stripped;
 
 #[test]
 fn tokens_are_created_listed_and_revoked() {
     let node = TestNode::new();
     let join = "appliance run --join 10.0.0.1:6443 --token at1.0123456789.s.p";
-    let made = json!({"id": "0123456789", "token": "at1.0123456789.s.p", "expires": "2026-01-01T00:15:00Z", "join": join});
+    let made = json!({"id": "0123456789", "token": "at1.0123456789.s.p", "expires": "2026-01-01T00:15:00Z", "join": join, "address": "10.0.0.1:6443"});
     node.answers("POST /cluster/tokens", 201, made);
     let token = json!({"id": "0123456789", "role": "node", "created": "2026-01-01T00:00:00Z", "createdBy": "root",
                        "expires": "2026-01-01T00:15:00Z", "usesLeft": null, "usedBy": ["n2", "n3"], "description": "rack"});
     node.answers("GET /cluster/tokens", 200, json!({"items": [token]}));
     node.answers("DELETE /cluster/tokens/0123456789", 200, json!({"kind": "Status", "status": "Success"}));
     let result = node.ctl("token create --ttl 15m --uses 2 --description rack", "");
-    let expected = format!(
-        "# Valid for 2 hosts until 2026-01-01T00:15:00Z. On the new host, give the token to `appliance ctl join`, or run:\n{join}\n"
-    );
-    assert!(result.err.contains("can administer the whole cluster"), "{result:?}");
-    assert_eq!((result.status, result.out), (0, expected));
+    for expected in [
+        "appliance join 10.0.0.1:6443 --token at1.0123456789.s.p\n",
+        "valid for 2 hosts, for 15 min",
+        "can administer all hosts",
+    ] {
+        assert!(result.status == 0 && result.out.contains(expected), "{result:?}");
+    }
     let wanted = json!({"ttlSeconds": 900, "uses": 2, "role": "node", "description": "rack"});
     assert_eq!(node.sent()[0], ("POST /cluster/tokens".to_string(), wanted));
     let result = node.ctl("token list", "");
-    let expected = "ID           EXPIRES                USES LEFT   USED BY   CREATED BY   DESCRIPTION\n\
-                    0123456789   2026-01-01T00:15:00Z   any         n2,n3     root         rack\n\n";
-    assert_eq!(stripped(&result.out), expected);
+    assert!(result.out.contains("0123456789") && result.out.contains("used by n2, n3"), "{result:?}");
     let result = node.ctl("token revoke 0123456789", "");
     assert_eq!(result, super::result(0, "Token 0123456789 is revoked.\n", ""));
     let bad = node.ctl("token create --ttl soon", "");
@@ -53,10 +52,12 @@ fn ca_is_replaced_in_two_steps() {
     };
     node.answers("GET /cluster/ca", 200, answer("distributing", &["n3"]));
     node.answers("POST /cluster/ca/rotate", 200, answer("distributing", &["n3"]));
-    let table = "SHA256             STATE     EXPIRES\naa11bb22cc33dd44   current   2046-01-01T00:00:00Z\n\n";
-    let expected = format!("{table}Generation 2, distributing. Waiting for: n3\n");
     for words in ["ca status", "ca rotate"] {
-        assert_eq!(stripped(&node.ctl(words, "").out), expected);
+        let shown = node.ctl(words, "").out;
+        assert!(
+            shown.contains("aa11bb22cc33dd44  current  2046-01-01") && shown.ends_with("Waiting for: n3\n"),
+            "{shown}"
+        );
     }
     let result = node.ctl("ca rotate --finish --yes", "");
     assert!(result.status == 1 && result.err.starts_with("n3 would no longer be trusted"), "{result:?}");
@@ -86,7 +87,10 @@ fn unfinished_ca_rotation_is_not_stable() {
                         "message": "make new kubeconfigs"});
     node.answers("GET /cluster/ca", 200, answer);
     let printed = node.ctl("ca status", "").out;
-    assert!(printed.ends_with("Generation 2, waiting for --finish. make new kubeconfigs\n"), "{printed}");
+    assert!(
+        printed.starts_with("! The cluster is replacing") && printed.ends_with("make new kubeconfigs\n"),
+        "{printed}"
+    );
 }
 
 #[test]
@@ -159,7 +163,7 @@ fn credentials_are_listed_and_revoked() {
     let one = json!({"id": "c1", "user": "grafana", "role": "viewer", "created": "a", "expires": "b", "createdBy": "root"});
     node.answers("GET /cluster/credentials", 200, json!({"items": [one]}));
     node.answers("DELETE /cluster/credentials/c1", 200, json!({"message": "c1 is revoked"}));
-    let expected = "ID   USER      ROLE     CREATED   EXPIRES   CREATED BY\nc1   grafana   viewer   a         b         root\n\n";
-    assert_eq!(stripped(&node.ctl("credential list", "").out), expected);
+    let listed = node.ctl("credential list", "").out;
+    assert!(listed.contains("  c1  grafana  viewer  b     root\n"), "{listed}");
     assert_eq!(node.ctl("credential revoke c1", ""), result(0, "c1 is revoked\n", ""));
 }

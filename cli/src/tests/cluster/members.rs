@@ -21,11 +21,12 @@ fn member_removal_needs_a_confirmation() {
         super::result(1, "", &format!("{question}\nContinue? Type yes: nothing was changed\n"))
     );
     assert_eq!(node.sent(), []);
-    let done = "n2 is removed; its host keeps enforcing\n\
-                Its Node and its host endpoints are still stored. To delete them: appliance ctl delete node n2\n";
-    let result = node.ctl_interactive("member remove n2", "yes\n");
-    assert_eq!((result.status, result.out.as_str()), (0, done));
-    assert_eq!(node.ctl("member remove 00000000000000n2 --yes", ""), super::result(0, done, ""));
+    for result in [
+        node.ctl_interactive("member remove n2", "yes\n"),
+        node.ctl("member remove 00000000000000n2 --yes", ""),
+    ] {
+        assert!(result.status == 0 && result.out.starts_with("* Removed n2."), "{result:?}");
+    }
     let requests: Vec<String> = node.sent().into_iter().map(|(request, _)| request).collect();
     assert_eq!(requests, ["DELETE /cluster/members/00000000000000n2"; 2]);
     let forced = node.ctl("member remove n2 --yes --force", "");
@@ -43,7 +44,7 @@ fn members_are_promoted_and_leadership_is_transferred() {
         json!({"kind": "Status", "code": 409, "reason": "Conflict", "message": "n2 is a learner already"});
     node.answers("POST /cluster/members/n2/demote", 409, conflict);
     node.answers("POST /cluster/leader", 200, json!({"leader": {"id": "00000000000000n3", "name": "n3"}}));
-    assert_eq!(node.ctl("member promote n4", ""), result(0, "n4 is a voter\n", ""));
+    assert!(node.ctl("member promote n4", "").out.starts_with("* n4 votes now\n"));
     assert_eq!(node.ctl("member demote n2", ""), result(1, "", "n2 is a learner already\n"));
     assert_eq!(node.ctl("leader transfer n3", ""), result(0, "n3 (00000000000000n3) is the leader.\n", ""));
     assert_eq!(node.ctl("leader transfer", "").status, 0);

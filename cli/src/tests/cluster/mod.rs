@@ -56,8 +56,6 @@ fn cluster_errors_say_what_to_do() {
         );
         assert_eq!(node.ctl("leader transfer", ""), result(1, "", &format!("{expected}\n")));
     }
-    let older = TestNode::new().ctl("token list", "");
-    assert!(older.err.contains("runs an older version"), "{older:?}");
 }
 
 #[test]

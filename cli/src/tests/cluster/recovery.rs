@@ -15,7 +15,7 @@ fn removed_node_is_reported_and_cannot_recover() {
     node.answers("GET /cluster/status", 200, status);
     let result = node.ctl("cluster status", "");
     assert!(
-        result.status == 1 && result.out.contains("Quorum:   this node was removed from the cluster\n"),
+        result.status == 1 && result.out.starts_with("x n1 is no member of the cluster any more\n"),
         "{result:?}"
     );
     let result = node.ctl("recover --yes --cluster c1", "");
@@ -36,8 +36,12 @@ fn incomplete_snapshot_is_not_saved() {
     assert_eq!(left(), 1, "only the socket: {failed:?}");
 
     node.api.state().snapshot = whole.clone();
-    let expected = format!("Saved {}: revision 42, {} bytes, verified.\n", place.display(), whole.len());
-    assert_eq!(node.ctl(&save, ""), result(0, &expected, &format!("{SECOND_FILE}\n")));
+    let saved = node.ctl(&save, "");
+    assert!(
+        saved.out.starts_with(&format!("* Saved and verified {} (2 kB)\n", place.display())),
+        "{saved:?}"
+    );
+    assert!(saved.out.contains(SECOND_FILE), "{saved:?}");
     assert_eq!(std::fs::read(&place).unwrap(), whole);
     let refused = node.ctl(&save, "");
     let expected = format!("{}: the file exists; replace it with --force\n", place.display());
@@ -49,7 +53,7 @@ fn incomplete_snapshot_is_not_saved() {
 #[test]
 fn snapshot_status_and_restore_need_no_node() {
     let result = ctl(&["calicoctl", "snapshot", "status", "/x/good.snapshot"], "");
-    let fields = "cluster:   c1\nrevision:  42\ncompacted: 0\napplied:   0\nrecords:   0\nbytes:     1000\n";
+    let fields = "* The file is intact (1 kB)\n  Rules:        3\n  Last change:  42\n  Cluster:      c1\n";
     assert_eq!(result, super::result(0, fields, ""));
     let result = ctl(&["calicoctl", "snapshot", "status", "/x/bad.snapshot"], "");
     assert_eq!(result, super::result(1, "", "/x/bad.snapshot: its hash does not match\n"));
@@ -57,9 +61,7 @@ fn snapshot_status_and_restore_need_no_node() {
         ["calicoctl", "snapshot", "restore", "/x/good.snapshot", "--data-dir", "/y", "--node-name", "n9"];
     let result = ctl(&line, "");
     assert_eq!(result.status, 0);
-    for expected in
-        ["node:     n9\n", "revision: 1000000042\n", "--data-dir /y", "appliance ctl token create"]
-    {
+    for expected in ["n9", "--data-dir /y", "appliance token create"] {
         assert!(result.out.contains(expected), "{expected}: {result:?}");
     }
 }
@@ -130,9 +132,8 @@ fn recovery_asks_for_the_cluster_id_and_prints_the_join_commands() {
     let result = node.ctl_interactive("recover", "c1\n");
     let printed = stripped(&result.err);
     for expected in [
-        "Cluster c1: 1 of 3 voters are reachable, 2 are needed.\n",
-        "NAME   ROLE    STATE   APPLIED   LAST   LAST TERM   REVISION\nn1     voter   here    7         7      3           40\n",
-        "n3     voter   lost    6         6      3           40\n",
+        "Cluster c1: 1 of 3 hosts that vote are reachable, 2 are needed.\n",
+        "HOST   STATE\nn1     here\nn2     lost\nn3     lost\n",
         "Try first to start n2, n3.",
         "every write that only n2, n3 had",
     ] {
@@ -145,7 +146,7 @@ fn recovery_asks_for_the_cluster_id_and_prints_the_join_commands() {
                     /var/lib/appliance.before-recovery {} +\n  \
                     appliance run --join 10.0.0.1:6443 --token T\n\
                     The token is valid for 24 h. Each host keeps enforcing its last policy meanwhile, also after a \
-                    reboot.\nRemove the hosts that are lost: `appliance ctl member list` shows those that have not returned.\n";
+                    reboot.\nRemove the hosts that are lost: `appliance member list` shows those that have not returned.\n";
     assert_eq!((result.status, result.out.as_str()), (0, expected));
     assert_eq!(node.sent()[0], ("POST /cluster/recover".to_string(), json!({"cluster": "c1"})));
 }
@@ -157,7 +158,7 @@ fn reseed_needs_a_confirmation() {
     node.answers("POST /cluster/reseed", 202, json!({}));
     let result = node.ctl("node reseed", "");
     assert!(result.status == 1 && result.err.starts_with("n1 will move its data aside"), "{result:?}");
-    let done = "n1 fetches a new copy; `appliance ctl cluster status` shows the progress.\n";
+    let done = "n1 fetches a new copy; `appliance cluster status` shows the progress.\n";
     assert_eq!(node.ctl("node reseed --yes", ""), super::result(0, done, ""));
 }
 

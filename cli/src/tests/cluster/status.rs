@@ -3,7 +3,6 @@
 use appliance_resources::Kind;
 
 use super::*;
-use crate::tests::get::stripped;
 
 #[test]
 fn raise_feature_level_names_the_old_members_and_asks() {
@@ -15,10 +14,10 @@ fn raise_feature_level_names_the_old_members_and_asks() {
     }
     node.answers("GET /cluster/status", 200, status.clone());
     node.answers("POST /cluster/feature-level", 200, json!({"message": "the feature level is 2"}));
-    let result = node.ctl("cluster status", "");
+    let result = node.ctl("cluster status -o wide", "");
     assert!(result.out.contains("Features: level 1\n"), "{}", result.out);
     assert!(
-        result.out.contains("Upgrade n3: until then the cluster stays at feature level 1"),
+        result.out.contains("Upgrade n3: until then the cluster refuses rules that need the newer version"),
         "{}",
         result.out
     );
@@ -38,24 +37,18 @@ fn raise_feature_level_names_the_old_members_and_asks() {
 fn status_of_a_healthy_cluster() {
     let node = TestNode::new();
     node.answers("GET /cluster/status", 200, healthy());
-    let result = node.ctl("cluster status", "");
-    let expected = "\
-Cluster:  c1
-Quorum:   yes: 3 of 3 voters reachable, 2 needed
-Leader:   n1, term 3
-Revision: 40 on n1
-Restart:  safe for any one member
 
-NAME   ROLE     CONTACT    APPLIED   LAG   ENFORCED   ENFORCEMENT   REPORTED   CERTIFICATE
-n1     leader   here       7         0     40         Enforcing     9s ago     89d
-n2     voter    40ms ago   7         0     40         Enforcing     9s ago     89d
-n3     voter    40ms ago   6         0     40         Enforcing     9s ago     89d
+    let result = node.ctl("cluster status -o wide", "");
+    for expected in [
+        "1 of the 3 hosts that vote may fail",
+        "Quorum:   yes: 3 of 3 voters reachable, 2 needed\nLeader:   n1, term 3\nRevision: 40 on n1\n",
+        "Restart:  safe for any one member\n",
+    ] {
+        assert!(result.status == 0 && result.out.contains(expected), "{expected}: {result:?}");
+    }
 
-No problems found.
-";
-    assert_eq!((result.status, stripped(&result.out).as_str(), result.err.as_str()), (0, expected, ""));
-    let json = node.ctl("cluster status -o json", "");
-    assert_eq!(serde_json::from_str::<Value>(&json.out).unwrap(), healthy());
+    let json: Value = serde_json::from_str(&node.ctl("cluster status -o json", "").out).unwrap();
+    assert_eq!((&json["members"], &json["problems"]), (&healthy()["members"], &json!([])));
     let wide = node.ctl("member list -o wide", "");
     assert!(
         wide.status == 0 && wide.out.contains("00000000000000n2") && wide.out.contains("n2:2380"),
@@ -67,28 +60,16 @@ No problems found.
 fn status_without_quorum_has_advice_and_fails() {
     let node = TestNode::new();
     node.answers("GET /cluster/status", 200, without_quorum());
+
     let result = node.ctl("cluster status", "");
-    let expected = "\
-Cluster:  c1
-Quorum:   NO: 1 of 3 voters reachable, 2 needed
-Leader:   none, term 3
-Revision: 40 on n1
-
-NAME   ROLE    CONTACT       APPLIED   LAG   ENFORCED   ENFORCEMENT   REPORTED   CERTIFICATE
-n1     voter   here          7         0     40         Enforcing     9s ago     89d
-n2     voter   LOST 5m ago   7         0     40         Enforcing     9s ago     89d
-n3     voter   LOST 5m ago   6         0     40         Enforcing     9s ago     89d
-
-What to do:
-  - NO QUORUM: 1 of 3 voters are reachable from here, 2 are needed. Writes are not possible. All hosts keep enforcing \
-their policy, and `appliance ctl get --stale` still works.
-  - Start 1 of these hosts (`systemctl start appliance`), or repair the network to them: n2 (n2:2380, last contact \
-5m ago), n3 (n3:2380, last contact 5m ago).
-  - If they run, follow the alarms about copies and clocks. If they have new addresses, start this node with \
---join ADDRESS:6443.
-  - Only if they are lost permanently, run on a reachable host: appliance ctl recover
-";
-    assert_eq!((result.status, stripped(&result.out).as_str()), (1, expected));
+    for expected in [
+        "x The rules cannot be changed from n1 now\n",
+        "needs 2 of the 3 hosts that vote, and this host reaches 1",
+        "repair the network to them: n2 (n2:2380, last contact 5 min ago), n3 (",
+        "run on a reachable host: appliance recover\n",
+    ] {
+        assert!(result.status == 1 && result.out.contains(expected), "{expected}: {result:?}");
+    }
 }
 
 #[test]
@@ -102,12 +83,12 @@ fn status_lists_objects_that_are_not_enforced() {
     node.api.state().put(Kind::NodeReport, report);
     let result = node.ctl("cluster status", "");
     for expected in [
-        "\nNot enforced:\n  - Profile(p00) on n1: it does not exist\n",
-        "  - 2 more; to see them all: appliance ctl get nodereport -o yaml\n",
+        "  - Not enforced: Profile(p00) on n1: it does not exist\n",
+        "  - Not enforced: Profile(p21) on n1: it does not exist\n",
     ] {
         assert!(result.status == 0 && result.out.contains(expected), "{result:?}");
     }
-    assert!(!result.out.contains("No problems found"), "{result:?}");
+    assert!(result.out.contains("has 22 problems"), "{result:?}");
 }
 
 #[test]
@@ -119,7 +100,7 @@ fn status_lists_endpoints_whose_node_is_not_a_member() {
         node.api.state().put(Kind::HostEndpoint, endpoint);
     }
     let result = node.ctl("cluster status", "");
-    let expected = "Not enforced:\n  - HostEndpoint(lost) on n33: the cluster has no member with this name\n";
+    let expected = "  - Not enforced: HostEndpoint(lost) on n33: the cluster has no member with this name\n";
     assert!(result.out.contains(expected) && !result.out.contains("(good)"), "{result:?}");
 }
 

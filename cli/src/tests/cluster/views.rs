@@ -65,8 +65,8 @@ fn cluster_without_quorum() {
             reaches 1. All hosts keep enforcing their rules, and `appliance status`
             still works.
           - Start 1 of these hosts (`systemctl start appliance`), or repair the network
-            to them: n2 (n2:2380, last contact 5m ago), n3 (n3:2380, last contact 5m
-            ago).
+            to them: n2 (n2:2380, last contact 5 min ago), n3 (n3:2380, last contact 5
+            min ago).
           - If they are running, check their logs. If they have new addresses, start
             this node with --join ADDRESS:6443.
           - Only if they are lost permanently, run on a reachable host:

@@ -1,19 +1,22 @@
 //! The views of `token list`, `credential list` and `ca status`, which show what admits hosts and users to the cluster.
 
-use appliance_protocol::ca::CaStatus;
+use appliance_protocol::ca::{CaCertificate, CaStatus};
 use appliance_protocol::credentials::{CredentialInfo, CredentialKind, TokenInfo, unrecorded_note};
 use appliance_resources::Message;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 
 use crate::facts::clock::Clock;
 use crate::facts::detail::Detail;
-use crate::facts::{ca, token};
+use crate::facts::token;
 use crate::views::page::{INDENT, Page, Span};
 use crate::views::screen::{Mark, Screen, Tone};
 use crate::views::table::{Cell, cell, plain};
 
 /// The length of `2027-01-03` at the beginning of a time.
 const DATE_LENGTH: usize = 10;
+
+/// How much of the hash of a certificate is shown.
+const FINGERPRINT_CHARS: usize = 16;
 
 pub(crate) fn tokens(screen: Screen, tokens: &[TokenInfo], clock: Clock, is_wide: bool) -> Page {
     let mut page = Page::new(screen);
@@ -100,7 +103,8 @@ pub(crate) fn credentials(
 
 pub(crate) fn authority(screen: Screen, status: &CaStatus) -> Page {
     let mut page = Page::new(screen);
-    let is_rotating = status.phase != "stable" || ca::is_unfinished(status);
+    let is_rotating = status.phase != "stable"
+        || status.certificates.iter().any(|certificate| certificate.state == "previous");
 
     let (mark, text) = match is_rotating {
         true => (Mark::Attention, "The cluster is replacing its certificate authority"),
@@ -108,9 +112,11 @@ pub(crate) fn authority(screen: Screen, status: &CaStatus) -> Page {
     };
     page.paragraph(0, &[page.mark(mark), Span::new(text, Tone::Strong)]);
 
-    let row = |certificate: &_| {
-        let [fingerprint, state, end] = ca::row(certificate);
-        vec![plain(fingerprint), plain(state), plain(end.get(..DATE_LENGTH).unwrap_or(&end))]
+    let row = |CaCertificate { sha256, not_after, state }: &CaCertificate| {
+        let start = |text: &Option<String>, length| {
+            String::from_iter(text.iter().flat_map(|text| text.chars()).take(length))
+        };
+        vec![plain(start(sha256, FINGERPRINT_CHARS)), plain(state), plain(start(not_after, DATE_LENGTH))]
     };
     page.separate();
     page.table(
@@ -120,7 +126,12 @@ pub(crate) fn authority(screen: Screen, status: &CaStatus) -> Page {
 
     if is_rotating {
         page.separate();
-        page.message(INDENT, ca::next_step(status), Tone::Plain);
+        let next_step = match status.waiting_for.join(", ") {
+            hosts if !hosts.is_empty() => format!("Waiting for: {hosts}").into(),
+            _ if status.message.is_empty() => "The rotation continues automatically.".into(),
+            _ => Message::received(&status.message_parts, &status.message),
+        };
+        page.message(INDENT, next_step, Tone::Plain);
     }
     page
 }

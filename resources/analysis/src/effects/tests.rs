@@ -27,9 +27,7 @@ fn warnings_for(stored: &str, written: &str, deleted: &[&str]) -> Vec<String> {
     warnings
         .into_iter()
         .map(|warning| {
-            warning
-                .message
-                .replace(". `appliance ctl history` lists the changes that `undo` can take back", "")
+            warning.message.replace(". `appliance history` lists the changes that `undo` can take back", "")
         })
         .collect()
 }

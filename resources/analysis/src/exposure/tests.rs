@@ -192,7 +192,7 @@ fn connections_that_need_no_rule_are_listed_in_both_directions() {
     assert_eq!(
         texts(outgoing),
         [
-            "53/udp to anywhere (failsafe port)",
+            "53/udp to anywhere",
             "53/tcp to 192.0.2.53 (resolvers)",
             "DHCP client",
             "neighbour discovery",

@@ -53,7 +53,7 @@ fn advice(nodes: &[Value], labels: &str) -> Vec<String> {
 
     let advice = KubernetesAdvice::new(&before, &after, &BTreeMap::new(), &|| true);
     let texts = advice.into_iter().flat_map(|advice| advice.messages).map(|message| message.to_string());
-    texts.filter_map(|text| Some(text.split_once("appliance ctl ")?.1.to_owned())).collect()
+    texts.filter_map(|text| Some(text.split_once("appliance ")?.1.to_owned())).collect()
 }
 
 #[test]

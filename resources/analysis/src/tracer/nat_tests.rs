@@ -154,7 +154,8 @@ fn only_packets_that_can_reach_an_unknown_rule_are_uncertain() {
             (Some(Verdict::Allow), is_uncertain),
             "{from} to {to}"
         );
-        assert_eq!(answer.notes.iter().any(|note| note.contains("--live")), is_uncertain, "{from} to {to}");
+        let has_note = answer.remarks.iter().any(|remark| remark.kind == NoteKind::UnknownNat);
+        assert_eq!(has_note, is_uncertain, "{from} to {to}");
     }
 
     for (port, count) in [(7030, 1), (7031, 0)] {

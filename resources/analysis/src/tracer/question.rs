@@ -309,7 +309,7 @@ mod tests {
 
     #[test]
     fn errors_name_the_end_and_the_fix() {
-        check("host1", "to: it has no protocol");
+        check("host1", "to: its port is missing");
         check("host1/tcp", "to: tcp needs a port");
         check("host1:443/icmp", "to: icmp has no ports");
         check("host1:443/tcp:8", "to: only icmp and icmpv6 have a type");

@@ -275,7 +275,7 @@ fn name_of_a_node_and_an_endpoint_is_refused() {
     check(
         &policy,
         "10.0.0.5 > host9:443/tcp",
-        "to: there is no host \"host9\"; write an address, or a name that `appliance ctl status --all` lists",
+        "to: there is no host \"host9\"; write an address, or a name that `appliance status --all` lists",
     );
 }
 
@@ -353,7 +353,7 @@ fn router_is_asked_with_via() {
     check(
         &policy,
         "192.0.2.1 > 198.51.100.1:80/tcp | via=host9",
-        "via: there is no host \"host9\"; write an address, or a name that `appliance ctl status --all` lists",
+        "via: there is no host \"host9\"; write an address, or a name that `appliance status --all` lists",
     );
 }
 
@@ -442,7 +442,7 @@ fn number_of_combinations_is_limited() {
         )
     };
     let policy = policy(&(endpoint(1) + &endpoint(2)));
-    let expected = "to: there are too many ways; write addresses, via, interface and outInterface";
+    let expected = "to: there are too many ways; write addresses, via, interface and out-interface";
     check(&policy, "h1 > h2:443/tcp", expected);
     check(
         &policy,

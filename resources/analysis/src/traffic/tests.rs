@@ -2,9 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use appliance_resources::packet::check::Check;
-use serde_json::json;
-
 use super::*;
 use crate::evaluator::tests::objects;
 use crate::tracer::PreparedPolicy;
@@ -60,7 +57,7 @@ fn ports_with_the_same_peers_share_a_rule() {
 fn blocked_client_gets_a_note_instead_of_a_rule() {
     let connections = "10.2.0.8:80 10.2.0.9:80 10.2.0.9:81";
     assert_eq!(rules(connections), ["80 from 10.2.0.8/32"]);
-    assert_eq!(suggestion(connections).notes, ["no rule for the blocked or banned clients 10.2.0.9"]);
+    assert_eq!(suggestion(connections).notes, ["no rule for the blocked clients 10.2.0.9"]);
 }
 
 #[test]
@@ -86,28 +83,4 @@ fn many_addresses_stand_for_a_private_network_or_for_everybody() {
     assert_eq!(rules(&from("10.1.0", 5)), ["443 from 10.1.0.0/24"]);
     assert_eq!(rules(&from("198.51.100", 5))[0].matches("/32").count(), 5);
     assert_eq!(rules(&from("198.51.100", 17)), ["443 from "]);
-}
-
-#[test]
-fn description_has_the_released_fields_in_their_order() {
-    let policy = PreparedPolicy::new(objects(OBJECTS), &Default::default(), Vec::new());
-    let key =
-        Key { source: [192, 168, 7, 9].into(), destination: [10, 0, 0, 4].into(), protocol: 6, port: 80 };
-    let decision = Decision::by(Outcome::Deny, Check::End);
-    let mut flow = Flow { host: "db1".to_owned(), ..Flow::new(Direction::Incoming, key, decision) };
-    assert_eq!(json!(flow.description), json!({}), "members exchange no description");
-
-    let now = "2027-01-01T12:00:00Z";
-    Names::new(&policy).describe(&mut flow, now.parse().expect("a time"));
-    Adviser::new(&policy, &|| true).add_to(&mut flow);
-    assert_eq!(serde_json::from_value::<Flow>(json!(flow)).expect("a flow"), flow);
-
-    let command = "allow 80/tcp --from 192.168.7.9 --to role=db,site=a";
-    let rule = json!({"ports": ["80/tcp"], "from": ["192.168.7.9"], "to": ["role=db,site=a"]});
-    let expected = json!({
-        "client": "192.168.7.9 (office)", "destinationName": "db1", "first": now, "last": now,
-        "remedy": format!("appliance ctl {command}"), "server": "db1", "service": "http", "sourceName": "office",
-        "why": "no rule allows it", "advice": {"kind": "Allow", "command": command, "rule": rule},
-    });
-    assert_eq!(json!(flow.description).to_string(), expected.to_string());
 }

@@ -35,7 +35,7 @@ fn check(setup: &str, command: &str, expected: &str) -> (PlannerSession, String)
 #[track_caller]
 fn check_advice(setup: &str, command: &str, expected: &str) {
     let (mut session, warning) = check(setup, command, expected);
-    let (_, advice) = warning.rsplit_once("appliance ctl ").unwrap();
+    let (_, advice) = warning.rsplit_once("appliance ").unwrap();
 
     let step = match &shlex::split(advice).unwrap()[..] {
         [verb, kind, name, _, patch] if verb == "patch" => format!("apply {kind}/{name} {patch}"),
