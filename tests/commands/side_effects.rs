@@ -43,6 +43,8 @@ pub(crate) fn check(
         return Ok(());
     }
 
+    // A plan replaces the warnings that repeat its rows, and `shown::plan` judges it.
+    let has_plan = output.out.contains(" after this change:");
     let changed = changed_verdicts(&before, &after);
     for (verb, is_open, kind) in [("opens", true, Warning::Opens), ("closes", false, Warning::Closes)] {
         let beginning = format!("Warning: this also {verb} ");
@@ -57,7 +59,7 @@ pub(crate) fn check(
         for (one, kind) in needed {
             if warnings.iter().any(|warning| covers(warning, one.probe)) {
                 coverage.add_warning(kind, one.probe);
-            } else if !output.err.contains("are left out") {
+            } else if !has_plan && !output.err.contains("are left out") {
                 return Err(format!("no warning says that the command also {verb} {one:?}"));
             }
         }

@@ -93,7 +93,7 @@ impl Hosts {
     fn start_for(&self, at: usize, duration: &str, manifest: &str) -> String {
         let arguments = ["apply", "-f", "-", "--confirm", duration, "--detach"];
         let started = self.cluster.nodes[at].ctl_with(&arguments, manifest).success();
-        assert!(started.contains("1 object, in force on 3 of 3 nodes"), "{started}");
+        assert!(started.contains(" is active on 3 hosts.\n"), "{started}");
         self.wait_open([false; 3]);
         assert_eq!(reached(&self.outsider, &self.addresses, OPEN), [true; 3], "failsafe ports stay open");
         trial_name(&started)
@@ -127,5 +127,5 @@ impl Hosts {
 /// The name of the trial in the output of `--confirm`.
 pub fn trial_name(started: &str) -> String {
     let (_, name) = started.split_once("Trial ").expect("a trial");
-    name.split(':').next().expect("a name").to_owned()
+    name.split([' ', ':']).next().expect("a name").to_owned()
 }

@@ -74,7 +74,7 @@ class Cluster {
     inside('router', ['nft "table ip nat { chain out { type nat hook postrouting priority 100; oifname eth0 masquerade; }; }"']);
     inside('kiosk', ['ip address add 192.168.1.5/24 dev eth0', 'ip link set lo up', 'ip link set eth0 up', 'ip route add default via 192.168.1.1']);
 
-    const [token] = this.ctl('token create --restricted --label role=device').match(/at1\.[^\s'"]+/);
+    const { token } = JSON.parse(this.ctl('token create --restricted --label role=device --json'));
     this.startHost('kiosk', ['--join', `${HOSTS.web1}:6443`, '--token', token]);
     await eventually('the device', () => this.run(['status', 'kiosk', '-o', 'json']).stdout.includes(ROUTER));
 
@@ -162,9 +162,9 @@ class Cluster {
 
   /** Starts a trial that cuts the web servers from the database, and returns its name. */
   async startTrial(duration, reason = 'close the database') {
-    const started = this.apply([['GlobalNetworkPolicy', 'db-lockdown', deny(5432)]], `--confirm ${duration} --detach`, reason);
+    const started = this.apply([['GlobalNetworkPolicy', 'db-lockdown', deny(5432)]], `--confirm ${duration} --detach --json`, reason);
     await eventually('the trial', async () => !(await this.reaches('web1', 'db1', 5432)));
-    return started.match(/Trial (\S+):/)[1];
+    return JSON.parse(started).trial;
   }
 
   /** Moves the timer of a trial forward on all nodes (`dataplane/src/test_clock.rs`). */

@@ -170,12 +170,11 @@ describe('a cluster without YAML', () => {
     await close(remote);
   });
 
-  it('says in the words for people that an address is never blocked', async () => {
+  it('says in the words of the command that an address is never blocked', async () => {
     await show(page, 'blocks/10.0.2.5');
     await sees('so no program and no list blocks it');
 
-    assert.match(cluster.terminal('status 10.0.2.5'), /no program and no list/);
-    assert.match(cluster.ctl('status 10.0.2.5'), /no ban and no list/);
+    assert.match(cluster.ctl('status 10.0.2.5'), /so no program and no list blocks it/);
   });
 
   it('offers no change on a restricted host', async () => {

@@ -7,8 +7,8 @@ use crate::args::Explain;
 use crate::commands::kind;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
+use crate::facts::wrapping::wrap;
 use crate::field_names;
-use crate::output::wrapped_text::wrap;
 
 /// The width to which a description is wrapped, including its indentation.
 const COLUMNS: usize = 100;

@@ -8,7 +8,6 @@ use serde_json::Value;
 
 use crate::client::Client;
 use crate::client::api_path::{collection_path, object_path};
-use crate::error::ClientError;
 use crate::exit::CommandError;
 
 /// Reads one object. `None` if it does not exist.
@@ -37,16 +36,7 @@ pub(super) async fn query<R: Request<Class = Query>>(
 ) -> Result<R::Response, CommandError> {
     let _activity = client.progress().begin("asking the hosts");
 
-    client.query(request).await.map_err(query_error)
-}
-
-fn query_error(error: ClientError) -> CommandError {
-    match error {
-        ClientError::Api(error) if error.code == 404 => {
-            "the node is too old for this command; upgrade it".into()
-        }
-        error => error.into(),
-    }
+    Ok(client.query(request).await?)
 }
 
 /// The name of the local node, which the client knows after any request. With a kubeconfig this fails with `remedy`, because the user does

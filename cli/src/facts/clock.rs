@@ -2,7 +2,7 @@
 
 use appliance_resources::expiry::{EARLIEST, Time};
 
-use super::duration::duration;
+use super::words::duration;
 
 /// Ages below this are "now".
 const NOW_SECONDS: u64 = 5;

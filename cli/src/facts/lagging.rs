@@ -10,7 +10,7 @@ use appliance_resources::Message;
 use appliance_resources::command::CommandSpec;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 
-use super::duration::duration;
+use super::words::duration;
 
 /// Why a change is not known to be in force on all hosts. The result of its command then gets no tick (✓).
 #[derive(Clone, Debug, PartialEq)]

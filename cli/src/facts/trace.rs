@@ -6,6 +6,7 @@ use appliance_protocol::enforcement::LaggingHost;
 use appliance_protocol::queries::trace::received::{Choice, Host, LiveStep, Packet, Step};
 
 use super::lagging;
+use super::words::many;
 
 /// The explanation for a live packet that got no verdict.
 pub(crate) const ENDED_ELSEWHERE: &str =
@@ -61,7 +62,10 @@ pub(crate) fn remarks(Host { node, error, recording }: &Host) -> Vec<String> {
         None => {}
     }
     if recording.established != 0 {
-        lines.push(format!("{node}: {} of established connections", packets(recording.established)));
+        lines.push(format!(
+            "{node}: {} of established connections",
+            many(recording.established, "packet", "packets")
+        ));
     }
     if recording.incomplete {
         lines.push(format!("{node}: some packets are missing, because a buffer was full"));
@@ -80,8 +84,4 @@ pub(crate) fn way(packet: &Packet) -> String {
         (", out", out_interface.as_ref()),
     ];
     parts.iter().filter_map(|(words, value)| Some(format!("{words} {}", value.as_ref()?))).collect()
-}
-
-pub(crate) fn packets(count: u64) -> String {
-    if count == 1 { "1 packet".to_owned() } else { format!("{count} packets") }
 }

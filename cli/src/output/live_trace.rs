@@ -4,7 +4,8 @@ use appliance_protocol::queries::trace::received::{Host, LiveStep, LiveTraceStat
 use appliance_resources::text::printable;
 
 use super::trace::{aligned, full_name, stage, step};
-use crate::facts::trace::{ENDED_ELSEWHERE, packets, remarks, way, without_verdict};
+use crate::facts::trace::{ENDED_ELSEWHERE, remarks, way, without_verdict};
+use crate::facts::words::many;
 
 pub(crate) fn render(LiveTraceStatus { verdict, hosts, .. }: &LiveTraceStatus) -> String {
     let verdict = verdict.as_ref().map_or(without_verdict(hosts).to_owned(), ToString::to_string);
@@ -22,7 +23,7 @@ fn packet(node: &str, packet: &Packet) -> Vec<String> {
     let Packet { revision, verdict, steps, .. } = packet;
     let way = way(packet);
     let trial = if packet.trial { " with the trial" } else { "" };
-    let count = packets(packet.count);
+    let count = many(packet.count, "packet", "packets");
     let result = verdict.as_ref().map_or("no verdict".to_owned(), ToString::to_string);
 
     let mut lines = vec![format!("{node}: {count}{way}: {result} at revision {revision}{trial}")];

@@ -16,8 +16,8 @@ use super::port_runs::{self, Run};
 use super::remedy;
 use super::screen::{Mark, Screen, Tone};
 use super::table::{Cell, cell, plain};
-use super::words::{duration, many, number};
 use crate::facts::clock::Clock;
+use crate::facts::words::{duration, many, number};
 
 /// Upper limit for the suggested commands below the table, unless the view is wide.
 const REMEDIES_MAX: usize = 3;

@@ -1,6 +1,6 @@
 //! What the everyday commands show, on a terminal and in a pipe.
 //!
-//! A view writes to a [`page::Page`], which knows the style of its [`screen::Screen`]. [`words`] has the phrases that all views share. The
+//! A view writes to a [`page::Page`], which knows the style of its [`screen::Screen`]. The
 //! words for a rule and for a verdict come from the node (`appliance_analysis::words`).
 //!
 //! Nothing here prints, or asks a node. A view takes its rows from `facts`, as the web page does.
@@ -27,4 +27,3 @@ pub(crate) mod status;
 pub(crate) mod stopped_working;
 pub(crate) mod table;
 pub(crate) mod trace;
-pub(crate) mod words;

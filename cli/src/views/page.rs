@@ -105,13 +105,6 @@ impl Page {
         page
     }
 
-    /// A page that has only a table in the layout of calicoctl.
-    pub(crate) fn of_table(screen: Screen, table: &str) -> Page {
-        let mut page = Page::new(screen);
-        page.verbatim_lines(table);
-        page
-    }
-
     pub(crate) fn screen(&self) -> Screen {
         self.screen
     }

@@ -10,7 +10,7 @@ use super::page::{INDENT, Page, Span};
 use super::screen::{Screen, Tone};
 use crate::facts::plan::{self, PlanRow, PlanTable, Sign};
 use crate::facts::preview;
-use crate::output::wrapped_text;
+use crate::facts::wrapping;
 
 /// Blanks between two columns.
 const GAP: usize = 2;
@@ -168,7 +168,7 @@ fn narrow(columns: &mut [Column<'_>], room: usize) {
 }
 
 fn wrap(text: &str, width: usize) -> Vec<String> {
-    wrapped_text::wrap(text, width).lines().map(str::to_owned).collect()
+    wrapping::wrap(text, width).lines().map(str::to_owned).collect()
 }
 
 fn widest<'a>(texts: impl Iterator<Item = &'a str>) -> usize {

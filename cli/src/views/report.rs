@@ -7,13 +7,13 @@ use super::page::{INDENT, Page, Span};
 use super::port_cells::{lines, reason_cell, state_cell};
 use super::screen::{Screen, Tone};
 use super::table::{Cell, plain};
-use super::words::duration;
 use crate::facts::clock::Clock;
 use crate::facts::detail::Detail;
 use crate::facts::fact::Fact;
 use crate::facts::open_ports::open_cluster_ports;
 use crate::facts::port_rows::{self, PortState};
 use crate::facts::reason::Reason;
+use crate::facts::words::duration;
 
 pub(crate) fn render(screen: Screen, hosts: &[HostExposure], clock: Clock) -> Page {
     let mut page = Page::new(screen);

@@ -8,7 +8,7 @@ use appliance_resources::text::printable;
 
 use super::page::{INDENT, Page, Span};
 use super::screen::{Mark, Screen, Tone};
-use super::words::number;
+use crate::facts::words::number;
 
 /// Upper limit for the hosts that a line names. Further hosts are only counted.
 const HOSTS_MAX: usize = 20;

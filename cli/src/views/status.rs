@@ -19,7 +19,6 @@ use super::page::{INDENT, Page, Span};
 use super::port_cells::{lines, reason_cell, state_cell};
 use super::screen::{Mark, Screen, Tone};
 use super::table::{Cell, plain};
-use super::words::{countdown, many};
 use crate::facts::clock::Clock;
 use crate::facts::fact::Fact;
 use crate::facts::host;
@@ -27,6 +26,7 @@ use crate::facts::open_ports::open_cluster_ports;
 use crate::facts::port_rows::{self, NOT_KNOWN, PortRow, PortState};
 use crate::facts::reason::{Reason, groups, incoming_rules, is_default, is_forwarded};
 use crate::facts::service_lines::ServiceLines;
+use crate::facts::words::{countdown, many};
 
 /// Upper limits for the rows of a table and for the blocks, unless the view is wide.
 const ROWS_MAX: usize = 30;

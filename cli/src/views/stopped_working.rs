@@ -9,7 +9,7 @@ use appliance_resources::Message;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 
 use super::flows::{client, port, server};
-use super::words::many;
+use crate::facts::words::many;
 
 /// One line for the connection, and one for each command that it needs. If no command helps, a line names the cause.
 pub(crate) fn connection(flow: &Flow) -> Vec<Message> {

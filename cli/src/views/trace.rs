@@ -19,10 +19,10 @@ use super::page::{INDENT, Page, Span};
 use super::remedy;
 use super::screen::{Mark, Screen, Tone};
 use super::table::{Cell, cell, plain};
-use super::words::many;
 use crate::facts::trace::{
     ENDED_ELSEWHERE, as_live, distinct_flags, not_enforced, remarks, way, without_verdict,
 };
+use crate::facts::words::many;
 
 /// Upper limit for the closest rules that are named.
 const CLOSEST_MAX: usize = 2;

@@ -121,9 +121,7 @@ fn describe(error: &io::Error) -> String {
         ) => {
             "; the other side shows no certificate of this cluster, or a proxy or load balancer on the way ends TLS"
         }
-        (Some(Error::AlertReceived(AlertDescription::NoApplicationProtocol)), _) => {
-            "; the other side does not serve peers at its API port, so it may need an upgrade"
-        }
+
         (Some(Error::AlertReceived(AlertDescription::UnknownCA)), _) => {
             "; for the other side, this member belongs to another cluster"
         }

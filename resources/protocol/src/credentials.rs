@@ -145,7 +145,7 @@ pub struct CredentialInfo {
     /// The id for its revocation.
     pub id: String,
     /// Whether it is a certificate or a bearer token.
-    pub kind: Option<CredentialKind>,
+    pub kind: CredentialKind,
     /// The name of its user.
     pub user: String,
     /// The role of its user.

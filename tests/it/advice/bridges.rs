@@ -61,8 +61,9 @@ fn older_protection_shows_its_open_containers_until_the_next_protect() {
         site.shell("appliance trace --from 10.1.0.2 --to 10.5.0.2:80 --via h1 >/dev/null 2>&1 || echo denied")
     };
 
-    let gap = "neighbours reach the containers on br-inner";
-    let status = eventually(gap, || site.at_terminal("status"), |status| status.contains(gap));
+    let gap = "guests, pods or containers can pass without a rule";
+    let is_shown = |status: &String| status.contains(gap) && status.contains("by a route to the target");
+    let status = eventually(gap, || site.at_terminal("status"), is_shown);
     assert!(between(&status, "8080/tcp", "\n").contains("by a route to the target"), "{status}");
     assert!(between(&status, "5432/tcp", "\n").contains("nobody"), "{status}");
 
@@ -73,7 +74,7 @@ fn older_protection_shows_its_open_containers_until_the_next_protect() {
     site.shell(PROTECT);
     assert!(!site.passing().contains("outside > mail:80 tcp4"));
     assert_eq!(trace(), "denied\n");
-    assert!(!site.at_terminal("status").contains("neighbours"));
+    assert!(!site.at_terminal("status").contains(gap));
 }
 
 #[test]
@@ -89,7 +90,12 @@ fn advice_survives_a_new_name_of_the_bridge_and_opens_no_other_one() {
     let plan = site.at_terminal("protect --ssh-port 22 --forward closed --dry-run");
     assert!(between(&plan, "allow any --forward", "\n").contains("br-*"), "{plan}");
 
+    // The advice is for all bridges that lose their way out. Those that are closed already must stay so.
+    let deny = "appliance deny any --forward --on br-lan,br-mail,br-inner --wait";
+    site.shell(&format!("{PROTECT} --forward open; {deny}"));
     let preview = site.shell(&format!("{PROTECT} --forward closed"));
+    site.shell(&format!("{deny} --remove"));
+
     for line in plan.lines().chain(preview.lines()).filter(|line| line.contains("allow ")) {
         assert!(!line.contains("br-0123456789ab"), "{line}");
     }

@@ -3,7 +3,7 @@
 use appliance_tests::eventually::eventually;
 
 use super::docker::Docker;
-use super::site::Site;
+use super::site::{Site, between};
 
 /// A rule of ours, and one of its connections that needs no NAT to pass.
 type Probe = (&'static str, &'static str);
@@ -63,7 +63,7 @@ fn each_version_of_docker_is_understood() {
 
         let status = site.shell("appliance status");
         assert!(
-            status.contains("5432/tcp (published)") && !status.contains("Other firewall"),
+            between(&status, "5432/tcp", "\n").contains("(published)") && !status.contains("Other firewall"),
             "{docker:?}: {status}"
         );
     }

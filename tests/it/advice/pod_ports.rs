@@ -32,7 +32,10 @@ fn port_of_a_pod_is_open_to_nobody_only_if_no_neighbour_reaches_the_pod() {
             );
         }
 
-        let piped = site.shell("appliance status");
-        assert_eq!(between(&piped, "Listening, closed", "\n").contains("81/tcp"), !is_open, "{piped}");
+        let data = site.node.ctl(&["status", "--json"]).success();
+        let data: serde_json::Value = serde_json::from_str(&data).expect("JSON");
+        let services = data["hosts"][0]["services"].as_array().expect("services");
+        let mut of_pod = services.iter().filter(|service| service["port"] == 81 && service["protocol"] == 6);
+        assert_eq!(of_pod.any(|service| service["isOpen"] == false), !is_open, "{services:?}");
     }
 }

@@ -39,8 +39,7 @@ fn member_without_default_route_keeps_its_address_until_there_is_a_route() {
     cluster.eventually("the address of the route", || recorded_address(&cluster, 0), |found| *found == new);
     cluster.restart(2);
     cluster.wait_healthy();
-    let status = || cluster.ctl(2, &["cluster", "status"]).out;
-    cluster.eventually("no problem", status, |status| status.ends_with("No problems found.\n"));
+    cluster.eventually("no problem", || cluster.ctl(2, &["cluster", "check"]), |check| check.code == 0);
 }
 
 #[test]
@@ -65,7 +64,7 @@ fn joining_host_and_its_cluster_report_why_the_join_is_not_complete() {
     for number in [0, 1] {
         wait_for(
             number,
-            &["h2 stays a replica until the leader can connect to 172.17.0.200:2380", ADVERTISE],
+            &["h2 does not vote until the voting hosts can connect to 172.17.0.200:2380", ADVERTISE],
         );
     }
 

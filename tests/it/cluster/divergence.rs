@@ -85,7 +85,7 @@ fn waits_for_copy(answer: &Response) -> bool {
 fn wait_reported(cluster: &Cluster, id: &Value) {
     let id = id.as_str().expect("an id");
     let shown = || {
-        let printed = cluster.ctl(0, &["cluster", "status"]).out;
+        let printed = cluster.ctl(0, &["cluster", "status", "-o", "wide"]).out;
         let status = cluster.status(0)?;
         let members = status["members"].as_array()?;
         let member = members.iter().find(|member| member["id"] == id)?;

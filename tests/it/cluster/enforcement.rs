@@ -84,7 +84,9 @@ fn check_members_without_quorum(cluster: &Cluster, [intact, rebuilt, waiting]: [
     let status = eventually("a status", || cluster.status(intact), Option::is_some).expect("asked for");
     assert_eq!(status["quorum"], false, "{status}");
     let printed = cluster.ctl(intact, &["cluster", "status"]).out;
-    assert_eq!(printed.to_lowercase().matches("no quorum").count(), 1, "{printed}");
+    for once in ["The rules cannot be changed", "needs 2 of the 3 hosts that vote"] {
+        assert_eq!(printed.matches(once).count(), 1, "{printed}");
+    }
     let stale = cluster.ctl(intact, &["get", "hostendpoints", "--stale", "-o", "name"]);
     assert!(stale.out.contains("h1-eth0"), "{stale:#?}");
 

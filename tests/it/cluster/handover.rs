@@ -12,7 +12,7 @@ use appliance_tests::packets;
 use appliance_tests::testbed::{BARE, object, policy};
 use serde_json::{Value, json};
 
-use super::join_and_leave::{OTHER, TwoClusters};
+use super::join_and_leave::{OTHER, TwoClusters, token_in};
 
 /// Admits SSH only from `h2`.
 const PROTECT: &str = "protect --ssh-port 22 --ssh-from 172.17.0.3 --yes";
@@ -37,8 +37,17 @@ impl TwoClusters {
     }
 
     fn wait_for_hold(&self) {
-        let preview = || self.other.ctl(&["cluster", "resume"]).err;
-        within(HOLD_TIMEOUT, "h1 to keep its rules", preview, |text| text.contains("On h1"));
+        // A host that is still comparing the rules has not yet reported what they would open.
+        let hold = || {
+            let response = self.other.api().ask("GET", "/apis/appliance/v1/nodereports/h1", None).ok()?;
+            let opens = response.body["status"]["lostChanges"]["opens"].as_str()?.to_owned();
+            Some((opens, self.other.ctl(&["cluster", "resume"]).err))
+        };
+        within(HOLD_TIMEOUT, "h1 to keep its rules", hold, |hold| {
+            hold.as_ref().is_some_and(|(opens, question)| {
+                !opens.is_empty() && question.contains("by those that the cluster has now: h1.")
+            })
+        });
     }
 
     /// `--wait` returns when each host enforces the change.
@@ -331,7 +340,7 @@ fn node_completes_the_handover_after_a_crash_without_its_client() {
     let mut two = TwoClusters::start();
     run(&two.testbed.node, &[PROTECT, "allow 443/tcp"]);
     let token = two.token();
-    let request = json!({"address": OTHER, "token": token.split_whitespace().last(), "keepRules": true});
+    let request = json!({"address": OTHER, "token": token_in(&token), "keepRules": true});
 
     let bed = &mut two.testbed;
     assert_closed_during(&bed.x, &[IpAddr::V4(bed.h1.ipv4)], || {

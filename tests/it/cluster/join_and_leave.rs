@@ -14,6 +14,8 @@ use appliance_tests::prerequisites::appliance;
 use appliance_tests::rng::seed;
 use appliance_tests::testbed::{BARE, Testbed, object};
 
+use crate::firewall::assert_has;
+
 /// `h1` is the host of the tests. The cluster is at `h2`.
 pub(super) struct TwoClusters {
     pub(super) testbed: Testbed,
@@ -21,6 +23,11 @@ pub(super) struct TwoClusters {
 }
 
 pub(super) const OTHER: &str = "172.17.0.3:6443";
+
+/// The token in the output of `token create`.
+pub(super) fn token_in(printed: &str) -> &str {
+    printed.split_whitespace().find(|word| word.starts_with("at1.")).expect("a token")
+}
 
 impl TwoClusters {
     pub(super) fn start() -> TwoClusters {
@@ -74,19 +81,16 @@ fn running_node_joins_in_the_same_process_and_stores_no_token() {
     let (node, printed) = (&two.testbed.node, two.token());
     let process = node.pid().expect("it runs");
     let joined = node.ctl_with(&["join", "172.17.0.3"], &printed).success();
-    assert!(
-        joined.contains("h1 is a member of cluster") && joined.contains("accepts all traffic"),
-        "{joined}"
-    );
+    assert_has(&joined, &["h1 has joined. The cluster has 2 hosts.", "accepts all traffic"]);
     eventually(
         "two voters",
-        || two.other.ctl(&["cluster", "status"]).out,
+        || two.other.ctl(&["cluster", "status", "-o", "wide"]).out,
         |status| status.contains("2 of 2 voters"),
     );
     let _ = two.other.ctl_with(&["apply", "-f", "-", "--wait"], BARE).success();
     assert!(!two.testbed.reaches(8055));
 
-    let token = printed.split_whitespace().last().expect("a token");
+    let token = token_in(&printed);
     let places = [
         node.data_dir().display().to_string(),
         format!("/proc/{process}/environ"),
@@ -95,9 +99,10 @@ fn running_node_joins_in_the_same_process_and_stores_no_token() {
     let found = program("grep", &["-rlF", token, &places[0], &places[1], &places[2]]);
     assert_eq!((found.code, found.out.as_str()), (1, ""), "{found:?}");
     assert!(!node.log().contains(token));
+    let repeated = node.ctl_with(&["join", OTHER], &printed);
     assert!(
-        node.ctl_with(&["join", OTHER], &printed).success().contains("h1 is a member"),
-        "a script may run again"
+        repeated.code == 0 && repeated.err.contains("h1 is a member of this cluster already"),
+        "a script may run again: {repeated:?}"
     );
     let third = Node::start(&two.testbed.x, "x");
     let refusal =
@@ -114,7 +119,12 @@ fn join_with_a_label_names_the_ports_that_it_closes() {
     let printed = two.testbed.node.ctl_with(&["join", OTHER, "--json"], &token).success();
     let result: serde_json::Value = serde_json::from_str(&printed).expect("the result is JSON");
     assert_eq!(result["warnings"][0]["reason"], "ClosesMore", "{printed}");
-    assert!(printed.contains("8055/tcp") && !printed.contains("8056/tcp"), "{printed}");
+    let warnings = result["warnings"].to_string();
+    assert!(warnings.contains("8055/tcp") && !warnings.contains("8056/tcp"), "{printed}");
+
+    let rows = result["plan"]["tables"][0]["rows"].as_array().expect("the rows of the plan");
+    let closes = |port: &str| rows.iter().any(|row| row["sign"] == "-" && row["port"] == port);
+    assert_eq!(["8055/tcp", "8056/tcp", "8057/tcp"].map(closes), [true, false, true], "{printed}");
 }
 
 #[test]
@@ -124,8 +134,8 @@ fn join_with_a_label_names_the_ports_that_it_opens_on_other_hosts() {
     let _ = two.other.ctl(&["allow", "5432/tcp", "--from", "role=web"]).success();
     let token = two.other.ctl(&["token", "create", "--label", "role=web"]).success();
 
-    let joined = two.testbed.node.ctl_with(&["join", OTHER], &token);
-    assert!(joined.code == 0 && joined.err.contains("this also opens 5432/tcp from "), "{joined:?}");
+    let joined = two.testbed.node.ctl_with(&["join", OTHER], &token).success();
+    assert_has(&joined, &["h2 after this change: PORT NOW AFTERWARDS + 5432/tcp nobody role=web"]);
 }
 
 #[test]

@@ -238,7 +238,7 @@ fn member_that_is_removed_answers_all_requests() {
     thread::scope(|scope| {
         let writers: Vec<_> = (0..8).map(|number| scope.spawn(move || write(number))).collect();
         let response = cluster.ctl(2, &["member", "remove", &name(2), "--yes"]).success();
-        assert!(response.contains("is removed"), "{response}");
+        assert!(response.contains("Removed h3."), "{response}");
         writers.into_iter().for_each(|writer| writer.join().expect("a writer"));
     });
 }

@@ -228,48 +228,6 @@ fn kubectl_accepts_the_kubeconfig_of_a_role() {
 }
 
 #[test]
-fn ca_of_an_earlier_version_is_kept_and_its_key_is_encrypted() {
-    let mut test = NodeAndClients::prepare();
-    let pki = test.node.data_dir().join("pki");
-    fs::create_dir_all(&pki).expect("made");
-    // The lock file marks a data directory.
-    fs::write(test.node.data_dir().join("lock"), "").expect("written");
-    let (certificate, key) = old_authority();
-    for (name, text) in
-        [("ca.crt", certificate.as_str()), ("ca.key", &key), ("server.crt", "old"), ("server.key", "old")]
-    {
-        fs::write(pki.join(name), text).expect("written");
-    }
-    test.node.run();
-    assert_eq!(fs::read_to_string(pki.join("ca.crt")).expect("read"), certificate, "what clients trust");
-    for gone in ["ca.key", "server.crt", "server.key"] {
-        assert!(!pki.join(gone).exists(), "{gone} still exists");
-    }
-    let client = test.client("before", "admin.crt", "admin.key");
-    let client = Client { ca: test.client_file("old-ca.crt", &certificate), ..client };
-    assert_eq!(test.get(&client, NODES), "200");
-
-    // No file in the data directory contains a line of the key.
-    test.node.kill();
-    let line = key.lines().nth(1).expect("a line");
-    let found = program("grep", &["-rlaF", line, test.node.data_dir().to_str().expect("printable")]);
-    assert_eq!((found.out.as_str(), found.code), ("", 1), "the key is not encrypted: {found:?}");
-    test.node.run();
-    assert_eq!(test.get(&client, NODES), "200");
-}
-
-fn old_authority() -> (String, String) {
-    let mut params = rcgen::CertificateParams::default();
-    params.distinguished_name = rcgen::DistinguishedName::new();
-    params.distinguished_name.push(rcgen::DnType::CommonName, "appliance cluster c0ffee");
-    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Constrained(0));
-    params.key_usages = vec![rcgen::KeyUsagePurpose::KeyCertSign, rcgen::KeyUsagePurpose::CrlSign];
-    let key = rcgen::KeyPair::generate().expect("a key");
-    let certificate = params.self_signed(&key).expect("a certificate");
-    (certificate.pem(), key.serialize_pem())
-}
-
-#[test]
 fn ca_rotation_keeps_all_clients_until_it_is_finished() {
     let test = NodeAndClients::new();
     let (pid, before) = (test.node.pid(), test.client("before", "admin.crt", "admin.key"));

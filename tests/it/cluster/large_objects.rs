@@ -113,7 +113,7 @@ fn history_stays_within_its_limit_and_keeps_small_changes() {
     let _ = apply(&object("Tier", "name: ops", "order: 2")).success();
     let rewrites: Vec<u64> = (0..160).map(|_| rewrite("PATCH", &format!("{SETS}/block"))).collect();
 
-    let status = || ctl("cluster status".to_owned()).out;
+    let status = || ctl("cluster status -o wide".to_owned()).out;
     // A debug build copies tens of megabytes to the archive.
     let timeout = 5 * TIMEOUT;
     within(timeout, "old versions to be removed", status, |status| {
@@ -128,7 +128,7 @@ fn history_stays_within_its_limit_and_keeps_small_changes() {
     let _ = ctl(format!("get globalnetworkset block --at {}", rewrites[140])).success();
     assert!(ctl("blame globalnetworkset block".to_owned()).success().contains("older"));
     assert!(ctl("history tier ops".to_owned()).success().contains(&old.to_string()));
-    assert!(ctl(format!("rollback {old} --now --only tier/ops")).success().contains("restore Tier(ops)"));
+    assert!(ctl(format!("rollback {old} --now --only tier/ops")).success().contains("~ Tier(ops)"));
 }
 
 #[test]

@@ -36,7 +36,7 @@ fn two_voters_can_be_accepted_and_the_survivor_has_the_rules_and_the_history() {
 
     let warned = ctl(&cluster, "cluster check");
     assert!(
-        warned.out.contains("only two voters") && warned.err.contains("--accept two-voters"),
+        warned.out.contains("Only two hosts vote") && warned.err.contains("--accept two-voters"),
         "{warned:?}"
     );
     let accepted = ctl(&cluster, "cluster check --quiet --accept two-voters");

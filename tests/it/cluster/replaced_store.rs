@@ -11,6 +11,7 @@ use appliance_tests::netns::Host;
 use appliance_tests::node::{Node, assert_start_fails};
 use appliance_tests::prerequisites::appliance;
 use appliance_tests::router::Routed;
+use serde_json::Value;
 
 use crate::firewall::assert_has;
 
@@ -132,8 +133,9 @@ impl Site {
     }
 
     fn token(&self) -> String {
-        let printed = self.other.ctl(&["token", "create"]).success();
-        printed.split_whitespace().last().expect("a token").to_owned()
+        let printed = self.other.ctl(&["token", "create", "--json"]).success();
+        let created: Value = serde_json::from_str(&printed).expect("JSON");
+        created["token"].as_str().expect("a token").to_owned()
     }
 
     fn join_command(&self) -> String {
@@ -161,13 +163,13 @@ impl Site {
         self.net.node.data_dir().with_extension("backup").display().to_string()
     }
 
-    /// Returns the warnings.
-    fn restore(&mut self) -> String {
+    /// Standard output has the plan, and standard error the warnings.
+    fn restore(&mut self) -> CommandOutput {
         let restored = self.offline(&format!("ctl snapshot restore {}", self.backup()));
         assert_eq!(restored.code, 0, "{restored:?}");
 
         self.net.node.run();
-        restored.err
+        restored
     }
 
     fn reboot(&mut self) {
@@ -290,7 +292,7 @@ fn restore_of_an_older_snapshot() {
 
     site.check(|site| {
         site.net.node.stop();
-        assert_has(&site.restore(), &[ALL_PORTS, BLOCKED, RESUME]);
+        assert_has(&site.restore().err, &[ALL_PORTS, BLOCKED, RESUME]);
     });
 }
 
@@ -366,7 +368,9 @@ fn unprotected_host_keeps_its_blocks_and_says_so_until_a_person_agrees() {
     let gap = site.net.node.api().metric("appliance_host_gap{kind=\"LostChanges\"}");
     assert_eq!(gap.expect("a response"), Some(1.0));
 
-    assert_has(&site.ctl(RESUME).failure(), &["h1", BLOCKED]);
+    let unconfirmed = site.ctl(RESUME);
+    assert_has(&unconfirmed.out, &["h1 after this change", "anyone except 198.51.100.2"]);
+    assert_has(&unconfirmed.failure(), &["h1", "--yes"]);
     site.succeed("cluster resume --yes");
     eventually_true("the end of the block", || site.connects(&BLOCK));
 }
@@ -407,7 +411,7 @@ fn restore_does_not_widen_a_forward_of_an_unprotected_host() {
     site.succeed(&format!("{forward} --remove"));
     site.succeed(&format!("{forward} --from 192.0.2.0/24 --wait"));
     site.net.node.stop();
-    assert_has(&site.restore(), &["port forward"]);
+    assert_has(&site.restore().err, &["port forward"]);
     site.wait_for_hold(|opens| opens.contains("port forward"));
     assert!(!site.connects(&through_forward));
 }
@@ -423,7 +427,7 @@ fn restore_over_the_data_of_an_early_release_keeps_blocks_and_does_not_close_an_
     site.net.node.stop();
     fs::remove_dir_all(site.net.node.run_dir()).expect("the directory exists");
     fs::remove_file(site.net.node.data_dir().join("dataplane/applied.json")).expect("the file exists");
-    assert_has(&site.restore(), &[RESUME]);
+    assert_has(&site.restore().err, &[RESUME]);
     site.wait_for_hold(|opens| opens.starts_with("unknown ports"));
     assert!(!site.connects(&BLOCK));
 
@@ -439,13 +443,16 @@ fn restore_is_enforced_at_once_only_if_it_opens_nothing() {
 
     site.succeed("allow 8060/tcp --wait");
     site.net.node.stop();
-    assert_eq!(site.restore(), "Warning: on h1, this change closes 8060/tcp for anyone\n");
+    let CommandOutput { out: plan, err: warnings, .. } = site.restore();
+    let rows = Vec::from_iter(plan.lines().filter(|line| line.trim_start().starts_with(['+', '-', '~'])));
+    assert_eq!((rows.len(), warnings.as_str()), (1, ""), "{plan}");
+    assert_has(rows[0], &["- 8060/tcp", "anyone nobody"]);
     site.succeed("allow 8061/tcp --wait");
 
     // The node has no time to record this change.
     site.succeed(&format!("{} --wait", BLOCK.close));
     site.net.node.kill();
-    assert_has(&site.restore(), &[RESUME]);
+    assert_has(&site.restore().err, &[RESUME]);
     site.wait_for_hold(|opens| !opens.is_empty());
     assert!(!site.connects(&BLOCK));
 }

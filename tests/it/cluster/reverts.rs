@@ -70,7 +70,7 @@ fn device_that_joined_after_the_image_of_its_server_stays_closed() {
             for at in [0, device] {
                 let status = || ctl(&cluster, at, "status").out;
                 let status = cluster.eventually("the advice", status, |status| status.contains(RESUME));
-                assert_has(&status, &["has lost changes"]);
+                assert_has(&status, &["last rules", "That can happen after a restore"]);
             }
             assert_has(&ctl(&cluster, 0, "block 192.0.2.1 --wait --timeout 1s").failure(), &["h2", RESUME]);
             cluster.nodes[device].kill();

@@ -1,4 +1,4 @@
-//! What a command says while a host is down: its tick, the warning for a script, and `--wait`.
+//! What a command says while a host is down: its tick, its warning, and `--wait`.
 
 use appliance_tests::cluster::{Cluster, Options};
 use appliance_tests::ctl::{self, CommandOutput};
@@ -49,8 +49,8 @@ fn commands_name_a_silent_host_if_they_concern_it() {
     assert_eq!(unrelated, "* Allowed 81/tcp from anywhere to h1\n");
     for line in ["allow 82/tcp --to h1", r#"patch felixconfiguration node.h1 -p {"spec":{"logPrefix":"h1"}}"#]
     {
-        let output = script(node, line);
-        assert!(output.code == 0 && !output.err.contains("h3"), "{line}: {output:?}");
+        let CommandOutput { out, err, code } = script(node, line);
+        assert!(code == 0 && !format!("{out}{err}").contains("h3"), "{line}: {out}{err}");
     }
 
     for line in [
@@ -67,9 +67,8 @@ fn commands_name_a_silent_host_if_they_concern_it() {
         );
     }
 
-    let ban = script(node, "block 192.0.2.2 --by jail");
-    assert!(ban.err.contains(SILENT), "{ban:?}");
-    assert_eq!(ban.success(), "Blocked: 192.0.2.2\n");
+    let ban = script(node, "block 192.0.2.2 --by jail").success();
+    assert!(ban.starts_with("! Blocked 192.0.2.2, on 2 of 3 hosts\n") && ban.contains(SILENT), "{ban}");
 
     let policy = "apiVersion: projectcalico.org/v3\nkind: GlobalNetworkPolicy\nmetadata: {name: imported}\n\
                   spec: {selector: all(), ingress: [{action: Allow}]}\n";
@@ -138,8 +137,10 @@ fn wait_ignores_a_crashed_leader_until_a_change_concerns_it() {
     let successor = &cluster.nodes[cluster.wait_leader(&others(crashed))];
     let _ = script(successor, "allow 81/tcp --wait").success();
 
-    let error = script(successor, "block 192.0.2.2 --wait --timeout 0").failure();
-    assert!(error.contains("not yet enforced") && error.contains("until it returns"), "{error}");
+    let block = script(successor, "block 192.0.2.2 --wait --timeout 0");
+    assert!(block.out.contains("until it returns"), "{block:?}");
+    let error = block.failure();
+    assert!(error.contains("not yet enforced"), "{error}");
 }
 
 /// The revision at which a voter has last copied the reports of its leader.

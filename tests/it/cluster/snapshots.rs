@@ -48,8 +48,9 @@ fn first_rules_are_saved_soon_and_the_status_shows_them() {
     assert_has(&view, &[&format!("Date: {date} Hosts: h1 Rules: 2 ")]);
     assert_has(&status(&first, "pretty", ""), &["Not protected: h1 "]);
 
-    let text = status(&early, "plain", "");
-    let names: Vec<&str> = text.lines().filter_map(|line| line.split(':').next()).collect();
+    let wide = status(&early, "plain", "-o wide");
+    let (_, details) = wide.split_once("\n\n").expect("details below the view");
+    let names: Vec<&str> = details.lines().filter_map(|line| line.split(':').next()).collect();
     assert_eq!(names, ["cluster", "revision", "compacted", "applied", "records", "bytes", "chain"]);
 }
 

@@ -54,11 +54,8 @@ fn stolen_voter_is_followed_by_a_rotation_with_a_new_seal_key() {
     assert_eq!(status_for_node(&cluster, 2), "401");
     let finish = || cluster.ctl(0, &["ca", "rotate", "--finish", "--yes"]);
     let _ = cluster.eventually("the rotation", finish, |printed| printed.code == 0);
-    assert_eq!(
-        cluster.ctl(0, &["token", "list"]).success().trim().lines().count(),
-        1,
-        "the tokens of the old CA are gone"
-    );
+    let tokens = cluster.ctl(0, &["token", "list"]).success();
+    assert!(tokens.starts_with("No token is valid"), "the tokens of the old CA are gone: {tokens}");
     eventually_true("the members to have only the new seal key", || {
         let new = seal(&cluster, 0);
         new == seal(&cluster, 1) && new.len() == stolen_seal.len() && new != stolen_seal
@@ -67,7 +64,7 @@ fn stolen_voter_is_followed_by_a_rotation_with_a_new_seal_key() {
     cluster.nodes[edge].stop();
     cluster.nodes[edge].run();
     wait_follows(&cluster, edge, "after");
-    let history = cluster.ctl(0, &["history", "--limit", "1000"]).success();
+    let history = cluster.ctl(0, &["history", "--limit", "1000", "-o", "wide"]).success();
     assert_eq!(history.matches("began a rotation").count(), 1, "{history}");
 
     let printed = cluster.ctl(0, &["member", "remove", "h4", "--stolen", "--yes"]).success();
@@ -87,7 +84,8 @@ fn after_a_restore_hosts_count_only_when_they_have_joined_again() {
     let _ = restore(&file, &cluster.nodes[0].data_dir(), &[]).success();
     cluster.nodes[0].run();
 
-    let absent = |cluster: &Cluster| cluster.ctl(0, &["member", "list"]).out.matches("NOT RETURNED").count();
+    let absent =
+        |cluster: &Cluster| cluster.ctl(0, &["member", "list"]).out.matches("has not returned").count();
     eventually_true("the hosts to be listed", || absent(&cluster) == 2);
     assert_eq!([edge, lost].map(|number| status_for_node(&cluster, number)), ["401", "401"]);
     let refused =

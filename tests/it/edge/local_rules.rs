@@ -31,7 +31,7 @@ fn restricted_host_changes_its_rules_without_the_cluster_and_reports_them_later(
     assert_eq!(open_ports(), [false, false]);
     let _ = ctl(node, &format!("block {} --local --remove", client.ipv4)).success();
     assert_eq!(open_ports(), [true, false]);
-    let trace = format!("trace --from {} --to h2:8055/tcp", client.ipv4);
+    let trace = format!("trace --from {} --to h2:8055/tcp -o wide", client.ipv4);
     wait_prints(&cluster, node, &trace, "ctl-local");
 
     cluster.nodes[0].run();

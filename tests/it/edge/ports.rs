@@ -9,6 +9,7 @@ use appliance_tests::packets::{Listeners, tcp};
 use appliance_tests::replicas::add_restricted;
 use appliance_tests::testbed::Testbed;
 
+use serde_json::Value;
 use socket2::{Domain, Socket, Type};
 
 use super::network::{ctl, servers, wait_prints};
@@ -137,8 +138,16 @@ fn voter_beside_kubernetes_and_etcd_tells_the_truth_and_moves_its_ports() {
     cluster.nodes[2].stop();
     let _etcd = Listeners::new(&host, &[2380]);
     cluster.nodes[2].run();
-    wait_prints(&cluster, &cluster.nodes[2], "status", "Listening, open:   nothing");
-    assert!(ctl(&cluster.nodes[2], &format!("trace 192.0.2.9 {address}:2380")).out.starts_with("Deny"));
+    let json = |line: &str| {
+        let printed = ctl(&cluster.nodes[2], &format!("{line} -o json")).out;
+        serde_json::from_str::<Value>(&printed).unwrap_or_default()
+    };
+    let services = || json("status")["hosts"][0]["services"].as_array().cloned().unwrap_or_default();
+    cluster.eventually("no listening port to be open", services, |services| {
+        services.iter().any(|service| service["port"] == 2380)
+            && services.iter().all(|service| service["isOpen"] != true)
+    });
+    assert_eq!(json(&format!("trace 192.0.2.9 {address}:2380"))["verdict"], "Deny");
     assert!(!tcp(&client, address.into(), 2380) && !tcp(&client, address.into(), 6443));
 
     for setting in advice(&cluster.nodes[2], "write `") {

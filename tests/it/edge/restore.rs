@@ -34,7 +34,7 @@ impl Backup {
     fn save(cluster: &Cluster) -> Backup {
         let backup = Backup(tempfile::tempdir().unwrap());
         let saved = ctl(&cluster.nodes[0], &format!("snapshot save {}", backup.file("snapshot").display()));
-        assert_has(&saved.err, &["pki/seal.key"]);
+        assert_has(&saved.success(), &["pki/seal.key"]);
 
         fs::copy(cluster.nodes[0].data_dir().join("pki/seal.key"), backup.file("seal.key")).unwrap();
         backup

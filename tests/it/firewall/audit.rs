@@ -57,12 +57,10 @@ fn history_has_the_person_and_each_change_as_its_command() {
     assert_eq!(commands, expected.map(|command| json!(command).to_string()));
 
     let own = ctl(node, "history --commands --author daemon --since 1h").success();
-    assert_has(
-        &own,
-        &["PERSON", "root daemon allow 5432/tcp --from 10.0.0.0/24 --to h1 --comment 'for the shop'"],
-    );
+    assert_has(&own, &["daemon allow 5432/tcp --from 10.0.0.0/24 --to h1 --comment 'for the shop'"]);
     assert!(!own.contains("unprotect") && !own.contains("mallory"), "{own}");
-    assert!(!ctl(node, "history").success().contains("PERSON"));
+    let own = &json(&ctl(node, "history --author daemon -o json"))["items"][0]["spec"];
+    assert_eq!([&own["author"], &own["person"]], ["root", "daemon"]);
     assert_eq!(json(&ctl(node, "history --since 2999-01-01 -o json"))["items"], json!([]));
 }
 
@@ -70,7 +68,7 @@ fn history_has_the_person_and_each_change_as_its_command() {
 fn report_says_who_has_opened_each_port_and_when_it_was_used() {
     let testbed = Testbed::new();
     let node = &testbed.node;
-    assert_has(&ctl(node, "report").success(), &["h1 any anywhere", "NOT protected"]);
+    assert_has(&ctl(node, "report").success(), &["h1 PORT", "all other ports anyone - not protected"]);
     change(node, "protect --yes --ssh-port 22");
     after_login(&testbed, &["allow", "8055/tcp", "--from", "172.17.0.9", "--comment", "=cmd|' /c calc'!A0"]);
     after_login(&testbed, &["allow", "8056/tcp", "--reason", "ticket \u{1b}[31m88"]);
@@ -91,7 +89,7 @@ fn report_says_who_has_opened_each_port_and_when_it_was_used() {
     assert!(unused["lastUse"] == "" && unused["date"] != "" && row("8057/tcp").is_null(), "{unused}");
     assert_has(
         &ctl(node, "report h1").success(),
-        &["h1 22/tcp anywhere", "none in", "(reason: ticket [31m88)"],
+        &["22/tcp anyone", "8056/tcp anyone none in", "(by daemon, 20", "\"ticket [31m88\")"],
     );
     assert_has(
         &ctl(node, "report -o csv").success(),

@@ -32,16 +32,17 @@ fn every_query_knows_a_ban_after_a_restart() {
     let node = &testbed.node;
     change(node, "allow https");
     assert!(!testbed.reaches(22) && testbed.h2_reaches(22));
-    let (banned, trace) = (testbed.revision(), "trace --from 172.17.0.9 --to 172.17.0.2:22/tcp");
+    let (banned, trace) = (testbed.revision(), "trace --from 172.17.0.9 --to 172.17.0.2:22/tcp -o wide");
     assert_has(&ctl(node, trace).out, &["Deny", "block-172.17.0.9."]);
     assert_has(&ctl(node, &format!("{trace} --at {before}")).out, &["Allow at"]);
-    assert_has(&ctl(node, "status").success(), &["2001:db8:1:2::/64 172.17.0.9 until"]);
+    assert_has(&ctl(node, "status").success(), &["Blocked: 2001:db8:1:2::/64, 172.17.0.9 (until 20"]);
     assert_has(
         &ctl(node, "status 172.17.0.9").success(),
-        &["is blocked until", "banned by jail", "root", "guesses"],
+        &["172.17.0.9 is blocked by jail (ends at 20", "by root", "guesses"],
     );
-    assert_has(&ctl(node, "status 2001:DB8:1:2::7").success(), &["is blocked without an end"]);
-    assert_eq!(ctl(node, "status 172.17.0.90").success(), "172.17.0.90 is not blocked.\n");
+    let endless = ctl(node, "status 2001:DB8:1:2::7").success();
+    assert!(endless.contains("/64 is blocked by jail") && !endless.contains("ends at"), "{endless}");
+    assert_eq!(ctl(node, "status 172.17.0.90").success(), "* 172.17.0.90 is not blocked\n");
     assert_has(&ctl(node, "allow 8055 --from 172.17.0.8/29").err, &["these stay blocked: 172.17.0.9"]);
     eventually("the remedy", || ctl(node, "drops -o json").out, |text| text.contains("unblock 172.17.0.9"));
 

@@ -28,9 +28,9 @@ fn block_comes_before_all_policy_and_ends_connections() {
     eventually_true("the socket to be closed", || {
         !testbed.h1.namespace.shell("ss -Htn state established sport 22").contains("172.17.0.9")
     });
-    assert_has(&ctl(node, "status").success(), &["172.17.0.9 until 20"]);
+    assert_has(&ctl(node, "status").success(), &["172.17.0.9 (until 20"]);
     assert_has(
-        &ctl(node, "trace --from 172.17.0.9 --to 172.17.0.2:22/tcp").out,
+        &ctl(node, "trace --from 172.17.0.9 --to 172.17.0.2:22/tcp -o wide").out,
         &["Deny", "block-172.17.0.9"],
     );
 

@@ -113,8 +113,11 @@ fn check_closing(settings: &str, filtered: [bool; 2]) {
     let preview = host.pipe(&format!("{PROTECT} --dry-run"));
     let plan = host.view(PROTECT);
     if closes {
-        let has_bridge = |line: &str| line.contains("Not forwarded:") && line.contains("vmbr0 to vmbr0");
-        assert!(preview.lines().any(has_bridge) && plan.contains("forwarded:"), "{preview}{plan}");
+        // A router closes all its paths, so its row names no interface.
+        let path = if settings.contains(ROUTE) { "" } else { " out on vmbr0" };
+        for text in [&preview, &plan] {
+            super::assert_has(text, &[&format!("- forwarded: all ports{path} anyone nobody")]);
+        }
     }
     host.check(filtered.map(|is_filtered| !is_filtered));
 
@@ -181,36 +184,10 @@ fn plan_names_a_filtered_bridge_without_an_address() {
     let Some(host) = Hypervisor::new(&format!("{FILTER}; ip link add vmbr5 up type bridge")) else { return };
     host.view(KEEP);
 
-    let preview = host.pipe(&format!("{PROTECT} --dry-run"));
-    assert!(preview.contains("allow any --forward --on vmbr5 --out-on vmbr5"), "{preview}");
-
-    let plan = host.view(PROTECT);
-    let rows = Vec::from_iter(plan.lines().filter(|line| line.contains("forwarded:")));
-    assert!(matches!(rows[..], [row] if row.contains("vmbr5") && !row.contains("vmbr0")), "{plan}");
-}
-
-#[test]
-fn preview_says_in_which_ip_version_a_port_closes_for_guests() {
-    let testbed = Testbed::new();
-    let guest = Namespace::new("guest");
-    let _ = testbed.h1.namespace.shell(&format!(
-        "ip link add virbr0 up type bridge; ip addr add 192.168.122.1/24 dev virbr0
-        ip addr add fe80::1/64 dev virbr0 nodad; ip link add veth7 up master virbr0 type veth peer name eth0 netns {}",
-        guest.name()
-    ));
-    guest.ip(&["link", "set", "eth0", "up"]);
-    let _ = testbed.node.ctl_on_host(&["allow", "8055/tcp", "--from", "0.0.0.0/0"]).success();
-
-    let closing = || {
-        let preview = testbed.node.ctl_on_host(&["protect", "--dry-run", "--ssh-port", "22"]).out;
-        Vec::from_iter(preview.lines().filter(|line| line.contains("Closes for guests")).map(str::to_owned))
-    };
-    assert_eq!(closing(), [""; 0]);
-
-    testbed.h1.namespace.ip(&["addr", "add", "fd22::1/64", "dev", "virbr0", "nodad"]);
-    eventually("the line for IPv6", closing, |lines| {
-        lines.iter().any(|line| line.contains("8055/tcp") && line.ends_with("only for IPv6"))
-    });
+    for plan in [host.pipe(&format!("{PROTECT} --dry-run")), host.view(PROTECT)] {
+        let rows = Vec::from_iter(plan.lines().filter(|line| line.contains("forwarded:")));
+        assert!(matches!(rows[..], [row] if row.contains("vmbr5") && !row.contains("vmbr0")), "{plan}");
+    }
 }
 
 #[test]
@@ -318,7 +295,7 @@ fn each_command_names_the_tagged_frames_that_pass_a_filtered_bridge() {
     let trace = host.view(in_vlan);
     assert!(trace.contains("Not known") && !trace.contains("Denied"), "{trace}");
     let in_script = super::ctl(&host.testbed.node, in_vlan);
-    assert!(in_script.code == 2 && in_script.out.starts_with("Not known"), "{in_script:?}");
+    assert!(in_script.code == 2 && in_script.out.starts_with("! Not known"), "{in_script:?}");
 
     let advice = reply.split_once("To filter them: ").and_then(|(_, rest)| rest.lines().next()).unwrap();
     let _ = host.testbed.h1.namespace.shell(advice);

@@ -10,7 +10,7 @@ use appliance_tests::node::Node;
 use appliance_tests::packets;
 use appliance_tests::testbed::Testbed;
 
-use super::{assert_has, change, ctl, protected};
+use super::{assert_has, change, ctl, json, protected};
 
 const AT_LOOPBACK: &str = "listens on 3306/tcp only at 127.0.0.1";
 
@@ -62,11 +62,12 @@ fn program_at_loopback_is_named_by_each_command() {
     assert_has(&live, &[AT_LOOPBACK]);
 
     // A script gets the verdict of the firewall.
-    let piped = ctl(node, "trace 172.17.0.9 h1:3306");
-    assert!(piped.code == 0 && piped.out.starts_with("Allow") && !piped.out.contains("listens"), "{piped:?}");
+    let piped = ctl(node, "trace 172.17.0.9 h1:3306 --json");
+    assert!(piped.code == 0 && json(&piped)["verdict"] == "Allow", "{piped:?}");
     assert_has(&piped.err, &[AT_LOOPBACK]);
-    let piped = ctl(node, "status 3306");
-    assert!(!piped.out.contains("listens") && piped.err.contains(AT_LOOPBACK), "{piped:?}");
+    for line in ["trace 172.17.0.9 h1:3306", "status 3306"] {
+        assert_has(&ctl(node, line).success(), &[AT_LOOPBACK]);
+    }
 
     drop(database);
     for line in ["status 3306", "trace 172.17.0.9 h1:3306"] {
@@ -160,7 +161,7 @@ fn lost_address_and_interface_are_named_until_they_return() {
         wait_for_view(node, line, "needs the address 172.17.0.61, which no host has now");
     }
     assert_ne!(ctl(node, "cluster check").code, 0);
-    assert_has(&ctl(node, "status").err, &["needs the address 172.17.0.61"]);
+    assert_has(&ctl(node, "status").success(), &["needs the address 172.17.0.61"]);
 
     assert_eq!(host.shell(add), "");
     eventually_true("the end of the problem", is_fine);

@@ -130,7 +130,7 @@ fn list_without_a_rule_is_replaced_tried_and_removed() {
     change(&bed.node, "allow 8055/tcp");
 
     store("172.17.0.3", &[]);
-    assert_has(&ctl(&bed.node, "status").success(), &["Lists: home"]);
+    assert_has(&ctl(&bed.node, "status").success(), &["List: home"]);
     assert!(bed.h2_reaches(8055) && bed.reaches(8055));
 
     change(&bed.node, "deny 8055/tcp --except home");
@@ -146,7 +146,7 @@ fn list_without_a_rule_is_replaced_tried_and_removed() {
     change(&bed.node, "deny 8055/tcp --from home --local --for 1h");
     assert_has(&ctl(&bed.node, "list home --remove").failure(), &["the local rules of h1 may use the list"]);
     change(&bed.node, "deny 8055/tcp --from home --local --remove");
-    assert_has(&ctl(&bed.node, "list home --remove").success(), &["Removed list: home"]);
+    assert_has(&ctl(&bed.node, "list home --remove").success(), &["Removed the list home"]);
     assert!(!ctl(&bed.node, "status").success().contains("home"));
 
     change(&bed.node, "undo --now");

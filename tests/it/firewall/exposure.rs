@@ -4,16 +4,17 @@
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use appliance_tests::containers::container;
-use appliance_tests::eventually::eventually;
+use appliance_tests::eventually::{eventually, eventually_true};
 use appliance_tests::netns::Namespace;
 use appliance_tests::node::Node;
 use appliance_tests::packets;
 use appliance_tests::testbed::Testbed;
 use rustix::net::{AddressFamily, SocketType, bind, ipproto, listen, socket, sockopt};
 
-use super::{assert_has, change, ctl, protected};
+use super::{assert_has, change, ctl, json, protected};
 
 const PROTECT: &str = "protect --yes --ssh-port 22";
+const HEALTHY: &str = "The cluster of 1 host is healthy";
 
 fn ip(text: &str) -> IpAddr {
     text.parse().unwrap()
@@ -51,11 +52,26 @@ fn line<'a>(text: &'a str, part: &str) -> &'a str {
 #[track_caller]
 fn follow(node: &Node, text: &str, part: &str) {
     let (_, command) = line(text, part).rsplit_once("appliance ").expect("a command");
-    change(node, command.trim_start_matches("ctl "));
+    change(node, command);
 }
 
 fn status(node: &Node) -> String {
     ctl(node, "status -o wide").success()
+}
+
+/// Whether a service is open in the JSON of `status`. It is the one in `list` with this value in `field`.
+#[track_caller]
+fn is_open(node: &Node, list: &str, field: &str, value: u16) -> bool {
+    let status = json(&ctl(node, "status --json"));
+    let services = status["hosts"][0][list].as_array().expect("a list");
+    let service = services.iter().find(|service| service[field] == value).expect("the service");
+
+    service["isOpen"].as_bool().expect("a state")
+}
+
+/// Makes eth0 the uplink of h1.
+fn add_default_route(testbed: &Testbed) {
+    testbed.h1.namespace.ip(&["route", "add", "default", "via", &testbed.x.ipv4.to_string()]);
 }
 
 fn warnings(node: &Node, command: &str) -> String {
@@ -81,16 +97,18 @@ fn status_says_to_whom_a_port_is_open() {
             && !packets::tcp(&testbed.x.namespace, ip("10.0.1.1"), 8055)
     );
     let shown = status(node);
-    assert_has(&shown, &["Only on eth1: 8055/tcp", "Only for guests: 53/tcp", "Guest bridges: docker0"]);
-    assert_has(&shown, &["Forwarding: open, except eth0 to docker0, eth1 to docker0"]);
-    assert_has(line(&shown, "Listening, open"), &["25/tcp (published at 10.99.0.240)"]);
+    assert_has(&shown, &["8055/tcp at 10.0.1.1 - anyone on eth1", "53/tcp - anyone on docker0"]);
+    assert_has(&shown, &["Guest bridges: docker0", "are open, except eth0 to docker0, eth1 to docker0"]);
+    assert!(is_open(node, "services", "port", 25));
+
+    add_default_route(&testbed);
+    assert_has(&status(node), &["25/tcp to 10.99.0.240 (published) anyone"]);
     assert!(packets::tcp(&testbed.x.namespace, ip("10.99.0.240"), 25));
 
     follow(node, &warnings(node, "deny 25/tcp"), "h1 forwards 25/tcp at 10.99.0.240");
     assert!(!packets::tcp(&testbed.x.namespace, ip("10.99.0.240"), 25));
-    let shown = status(node);
-    assert_has(line(&shown, "Listening, closed"), &["25/tcp (published at 10.99.0.240)"]);
-    assert_has(&shown, &["25/tcp at 10.99.0.240 before NAT deny anywhere"]);
+    assert!(!is_open(node, "services", "port", 25));
+    assert_has(&status(node), &["25/tcp to 10.99.0.240 (published) nobody deny 25/tcp --address"]);
 }
 
 #[test]
@@ -102,9 +120,10 @@ fn status_shows_what_passes_without_a_rule_and_in_spite_of_one() {
     change(node, "deny 53/udp --out --on eth0");
 
     let shown = status(node);
-    assert_has(line(&shown, "deny-53"), &["no effect: allowed before any rule"]);
-    assert_has(line(&shown, "Also allowed out"), &["53/udp to 0.0.0.0/0 (failsafe port)"]);
-    assert_has(&ctl(node, "report").success(), &["68/udp anywhere", "(DHCP client)"]);
+    assert_has(line(&shown, "deny 53/udp"), &["no effect: this always stays open"]);
+    assert_has(line(&shown, "Always out"), &["53/udp to 0.0.0.0/0"]);
+    assert_has(line(&ctl(node, "report").success(), "Also open"), &["DHCP client"]);
+    assert_has(line(&ctl(node, "report -o csv").success(), "h1,68/udp,anywhere"), &["DHCP client"]);
 }
 
 #[test]
@@ -118,9 +137,8 @@ fn socket_for_ipv6_only_is_closed_by_a_rule_for_ipv4() {
         socket
     });
     change(&testbed.node, "allow 8055,9000/tcp --from 0.0.0.0/0");
-    let shown = status(&testbed.node);
-    assert_has(line(&shown, "Listening, open"), &["8055/tcp"]);
-    assert_has(line(&shown, "Listening, closed"), &["9000/tcp"]);
+    assert_eq!([8055, 9000].map(|port| is_open(&testbed.node, "services", "port", port)), [true, false]);
+    assert_has(&ctl(&testbed.node, "status 9000").success(), &["listens on 9000/tcp only for IPv6"]);
 }
 
 #[test]
@@ -135,19 +153,27 @@ fn preview_names_raw_sockets_ipsec_and_tunnels() {
         testbed.x.ipv4, h1.ipv4
     ));
     let preview = change(node, &format!("{PROTECT} --outgoing closed"));
-    for title in ["Will be closed", "Cannot send"] {
-        assert_has(line(&preview, title), &["4789/udp (vxlan)", "esp (IPsec)", "proto/103"]);
-    }
-    assert_has(&preview, &["To keep esp: add --allow esp", "rootless containers"]);
+    assert_has(
+        &preview,
+        &["- 4789/udp vxlan anyone nobody", "- esp IPsec anyone nobody", "- proto/103 anyone nobody"],
+    );
+    assert_has(line(&preview, "Cannot send"), &["4789/udp (vxlan)", "esp (IPsec)", "proto/103"]);
+    assert_has(&preview, &["To keep esp: appliance allow esp --to h1", "rootless containers"]);
 
-    for name in ["4789/udp", "esp", "proto/103"] {
+    for name in ["esp", "proto/103"] {
         follow(node, &preview, &format!("To keep sending {name}"));
     }
+    change(node, "allow 4789/udp --out --from h1");
+    assert!(!status(node).contains("Cannot send"));
+
+    // The peer of the tunnel is x, so a rule for h2 leaves it closed.
+    let are_open = || [50, 103].map(|protocol| is_open(node, "protocols", "protocol", protocol));
     change(node, &format!("allow esp --from {}", testbed.h2.ipv4));
-    assert_has(&status(node), &["Protocols, closed: esp (IPsec), proto/103"]);
+    assert_eq!(are_open(), [false; 2]);
     let preview = change(node, &format!("{PROTECT} --allow esp --allow proto/103"));
     assert!(!preview.contains("To keep"), "{preview}");
-    assert_has(&status(node), &["Protocols, open: esp (IPsec), proto/103"]);
+    assert_eq!(are_open(), [true; 2]);
+    assert_has(&status(node), &["esp IPsec anyone", "proto/103 - anyone"]);
 }
 
 #[test]
@@ -156,20 +182,20 @@ fn preview_has_the_commands_that_keep_forwarded_connections() {
     let (node, (guest, _server)) = (&testbed.node, container(&testbed));
     publish(&testbed);
     let preview = change(node, &format!("{PROTECT} --forward open"));
-    assert_has(
-        &preview,
-        &["Still forwarded: docker0 to eth0", "Not forwarded: eth0 to docker0", "To close 25/tcp"],
-    );
+    assert_has(&preview, &["forwarded: all ports out on docker0 anyone anyone on docker0"]);
+    assert!(!preview.contains("out on eth0") && is_open(node, "services", "port", 25), "{preview}");
     assert!(!packets::tcp(&testbed.x.namespace, guest.ipv4.into(), 80));
 
+    add_default_route(&testbed);
     let closing = change(node, &format!("{PROTECT} --forward closed"));
-    assert_has(&closing, &["Not forwarded: docker0 to eth0", "To keep 25/tcp at 10.99.0.240"]);
+    assert_has(&closing, &["forwarded: all other ports out on eth0 anyone nobody"]);
+    assert_has(line(&closing, "forwarded: 25/tcp to 10.99.0.240"), &["anyone on docker0"]);
     assert!(!packets::tcp(&guest.namespace, testbed.x.ipv4.into(), 443));
     follow(node, &closing, "To keep forwarding from docker0");
     assert!(packets::tcp(&guest.namespace, testbed.x.ipv4.into(), 443));
-    assert_has(&status(node), &["Forwarding: closed, except docker0 to eth0"]);
+    assert_has(&status(node), &["forwarded connections are closed, except docker0 to eth0"]);
 
-    follow(node, &preview.replace("PORT", "80"), "To keep direct access to containers from eth0");
+    follow(node, &preview, "To keep forwarding from eth0");
     assert!(packets::tcp(&testbed.x.namespace, guest.ipv4.into(), 80));
 }
 
@@ -218,18 +244,18 @@ fn guests_of_an_older_protection_are_a_finding_until_the_next_protect() {
     let _container = container(&testbed);
     publish(&testbed);
     change(node, "label hep protected-h1 appliance/guests --remove");
-    assert_has(&status(node), &["h1 is protected"]);
 
     let guest = neighbour(&testbed, "virbr0");
-    wait_for_check(node, "the guests on virbr0 reach published ports");
-    assert_has(line(&status(node), "Only for guests"), &["7001/tcp"]);
-    assert!(packets::tcp(&guest, ip("10.0.1.1"), 7001));
+    wait_for_check(node, "guests, pods or containers can pass without a rule");
+    eventually_true("the guest to pass", || packets::tcp(&guest, ip("10.0.1.1"), 7001));
+    assert_has(&status(node), &["h1 is NOT fully protected", "7001/tcp (published) anyone on virbr0"]);
 
     let preview = change(node, PROTECT);
-    assert_has(&preview, &["Closes for guests: 7001/tcp", "Not forwarded: virbr0 to docker0"]);
+    assert_has(&preview, &["- 7001/tcp (published) anyone on virbr0 nobody"]);
+    assert_has(&preview, &["out on docker0 anyone on docker0, virbr0 anyone on docker0"]);
     assert!(!preview.contains("Problem") && !packets::tcp(&guest, ip("10.0.1.1"), 7001), "{preview}");
-    wait_for_check(node, "No problems found");
-    follow(node, &preview, "To keep 7001/tcp for guests");
+    wait_for_check(node, HEALTHY);
+    follow(node, &preview, "To keep 7001/tcp for its users");
     assert!(packets::tcp(&guest, ip("10.0.1.1"), 7001));
 }
 
@@ -240,21 +266,21 @@ fn interface_that_is_renamed_while_the_node_is_stopped_is_a_finding() {
     change(&testbed.node, &format!("{PROTECT} --ssh-on eth1"));
     change(&testbed.node, "deny 8055/tcp --on eth1");
     change(&testbed.node, "deny 8055/tcp --on wg0");
-    wait_for_check(&testbed.node, "No problems found");
+    wait_for_check(&testbed.node, HEALTHY);
     testbed.node.stop();
     let _ = testbed.h1.namespace.shell("ip link set eth1 down && ip link set eth1 name lan up");
     testbed.node.run();
 
     let node = &testbed.node;
-    wait_for_check(node, "eth1 is called lan now, so the rule deny-8055");
+    wait_for_check(node, "eth1 is called lan now, so the rule \"deny 8055");
     assert_has(
         &status(node),
-        &["NOT fully protected", "so SSH is no failsafe port", "(interface wg0 is absent)"],
+        &["NOT fully protected", "so SSH is no failsafe port", "(the interface wg0 is absent)"],
     );
     assert_has(&ctl(node, PROTECT).err, &["nobody could reach SSH"]);
     change(node, &format!("{PROTECT} --ssh-on lan"));
     change(node, "deny 8055/tcp --on eth1 --remove");
-    wait_for_check(node, "No problems found");
+    wait_for_check(node, HEALTHY);
 }
 
 #[test]

@@ -28,11 +28,9 @@ fn rules_follow_the_labels_of_hosts() {
     change(first, "protect --label role=web --yes");
     change(first, "protect h2 --label role=db --yes --wait");
     let all = ctl(first, "status --all").success();
-    assert!(
-        all.lines().nth(1).is_some_and(|line| line.starts_with("h3") && line.contains("NOT protected")),
-        "{all}"
-    );
-    assert_has(&all, &["h2 protected role=db"]);
+    let rows = Vec::from_iter(all.lines().map(str::trim));
+    assert_has(rows[1], &["h3 x open", "all ports"]);
+    assert_has(rows[3], &["h2 * protected", "role=db"]);
 
     change(first, "protect --all --yes");
     change(first, "allow postgresql --from role=web --to role=db --wait");
@@ -48,7 +46,7 @@ fn rules_follow_the_labels_of_hosts() {
     );
     assert_has(
         &ctl(&cluster.nodes[2], "status h2").success(),
-        &["h2 is protected", "role=web", "Listening, open: 22/tcp"],
+        &["h2 is protected role=db", "--from role=web", "22/tcp - anyone"],
     );
 
     change(first, "label node h3 role=web");
@@ -91,7 +89,7 @@ fn host_is_protected_when_it_joins_and_cannot_change_its_labels() {
         eventually(
             "its status",
             || ctl(first, &format!("status {name}")).out,
-            |status| status.contains("is protected. Labels: role=web"),
+            |status| status.contains("is protected    role=web"),
         );
     }
     assert_has(&ctl(&cluster.nodes[2], "label node h3 role=db --overwrite").failure(), &["restricted"]);

@@ -18,13 +18,21 @@ use super::{assert_has, change, ctl, protected};
 /// No rule opens this port.
 const PORT: u16 = 8055;
 
+/// The row of a table that has this port.
+const ROW: &str = "8055-8057/tcp";
+
 const PROTECT: &str = "protect --yes --ssh-port 22";
-const NO_PROBLEMS: &str = "No problems found";
+
+/// The two headlines of a `cluster check` that succeeds.
+const HEALTHY: &str = "The cluster of 1 host is healthy";
+const NO_FINDING: &str = "not all hosts are known to be protected: h1";
 
 /// What the clients show about h1.
 struct Shown {
     state: &'static str,
     status: &'static str,
+    /// The column STATE of `status --all`.
+    in_table: &'static str,
     is_port_open: bool,
     check: &'static str,
     /// The value of `appliance_unprotected`.
@@ -34,21 +42,43 @@ struct Shown {
 const PROTECTED: Shown = Shown {
     state: "Protected",
     status: "protected",
+    in_table: "* protected",
     is_port_open: false,
-    check: NO_PROBLEMS,
+    check: HEALTHY,
     unprotected: 0,
 };
 const OPEN: Shown = Shown {
     state: "Open",
     status: "NOT protected",
+    in_table: "x open",
     is_port_open: true,
     check: "h1 is unprotected",
     unprotected: 1,
 };
-const PARTIAL: Shown =
-    Shown { state: "Partial", status: "NOT fully protected", is_port_open: true, ..PROTECTED };
-const ON_TRIAL: Shown =
-    Shown { state: "OnTrial", status: "protected only on trial", check: "only on trial", ..PROTECTED };
+const PARTIAL: Shown = Shown {
+    state: "Partial",
+    status: "NOT fully protected",
+    in_table: "! partly open",
+    is_port_open: true,
+    check: NO_FINDING,
+    unprotected: 0,
+};
+const ON_TRIAL: Shown = Shown {
+    state: "OnTrial",
+    status: "protected only on trial",
+    in_table: "! on trial",
+    check: "only on trial",
+    ..PROTECTED
+};
+const OBSERVED: Shown =
+    Shown { state: "Observed", status: "NOT protected, only observed", in_table: "x observed", ..OPEN };
+const DISARMED: Shown = Shown {
+    state: "Disarmed",
+    status: "NOT protected, disarmed",
+    in_table: "x disarmed",
+    check: "appliance arm",
+    ..OPEN
+};
 
 fn json(node: &Node, command: &str) -> Value {
     serde_json::from_str(&ctl(node, &format!("{command} -o json")).out).expect("JSON")
@@ -64,7 +94,7 @@ fn metrics(node: &Node) -> String {
 
 fn wait_for_check(node: &Node, text: &str) {
     let check = eventually(text, || ctl(node, "cluster check"), |check| check.out.contains(text));
-    assert_eq!(check.code == 0, text == NO_PROBLEMS, "{check:?}");
+    assert_eq!(check.code == 0, [HEALTHY, NO_FINDING].contains(&text), "{check:?}");
 }
 
 #[track_caller]
@@ -80,12 +110,9 @@ fn assert_shown(node: &Node, shown: &Shown) {
 
     let status = ctl(node, "status -o wide").success();
     assert_has(&status, &[&format!("h1 is {}", shown.status)]);
-    assert_has(&ctl(node, "status --all").success(), &[&format!("h1 {}", shown.status)]);
-    let list = if shown.is_port_open { "Listening, open:" } else { "Listening, closed:" };
-    assert!(
-        status.lines().any(|line| line.starts_with(list) && line.contains(&format!("{PORT}/tcp"))),
-        "{status}"
-    );
+    assert_has(&ctl(node, "status --all").success(), &[&format!("h1 {}", shown.in_table)]);
+    let row = status.lines().find(|line| line.trim_start().starts_with(ROW)).expect(&status);
+    assert_has(row, &[if shown.is_port_open { "- any" } else { "- nobody" }]);
 
     wait_for_check(node, shown.check);
     let metrics = metrics(node);
@@ -111,10 +138,7 @@ fn second_interface_is_a_gap_that_the_preview_of_protect_closes() {
     assert_shown(&testbed.node, &PARTIAL);
 
     let preview = change(&testbed.node, PROTECT);
-    assert!(
-        preview.lines().any(|line| line.contains("Will be closed") && line.contains("8055/tcp")),
-        "{preview}"
-    );
+    assert_has(&preview, &[&format!("- {ROW} anyone on eth1 nobody")]);
     assert!(!preview.contains("Problem"), "{preview}");
     assert_shown(&testbed.node, &PROTECTED);
 }
@@ -138,7 +162,7 @@ fn unfiltered_ipv6_is_a_gap_also_on_trial() {
 fn observed_and_disarmed_hosts_are_unprotected() {
     let testbed = protected();
     change(&testbed.node, &format!("{PROTECT} --observe"));
-    assert_shown(&testbed.node, &Shown { state: "Observed", status: "NOT protected, only observed", ..OPEN });
+    assert_shown(&testbed.node, &OBSERVED);
     assert!(testbed.reaches(PORT));
 
     change(&testbed.node, PROTECT);
@@ -146,17 +170,14 @@ fn observed_and_disarmed_hosts_are_unprotected() {
     let mut disarm = testbed.h1.namespace.command(&appliance().display().to_string());
     disarm.args(["disarm", "--for", "10m", "--reason", "test", "--yes-open", host.trim(), "--data-dir"]);
     let _ = run(disarm.arg(testbed.node.data_dir()), "").success();
-    assert_shown(
-        &testbed.node,
-        &Shown { state: "Disarmed", status: "NOT protected, disarmed", check: "appliance arm", ..OPEN },
-    );
+    assert_shown(&testbed.node, &DISARMED);
     assert!(testbed.reaches(PORT));
 }
 
 #[test]
 fn node_without_enforcement_is_open_but_no_finding() {
     let testbed = Testbed::with(&["--no-enforce"]);
-    assert_shown(&testbed.node, &Shown { check: NO_PROBLEMS, unprotected: 0, ..OPEN });
+    assert_shown(&testbed.node, &Shown { check: NO_FINDING, unprotected: 0, ..OPEN });
 }
 
 #[test]
@@ -169,7 +190,7 @@ fn trial_counts_only_while_the_host_enforces_it() {
     testbed.node.stop();
     testbed.node.run();
     assert_shown(&testbed.node, &PROTECTED);
-    assert_has(&ctl(&testbed.node, "status").success(), &["not in force on h1"]);
+    assert_has(&ctl(&testbed.node, "status").success(), &["is not active on h1"]);
     assert!(!testbed.reaches(PORT));
 }
 
@@ -208,7 +229,7 @@ fn policy_test_that_fails_after_an_expiry_or_skipped_tests_is_a_finding() {
     wait_for_check(node, FAILS);
     assert!(metrics(node).contains("\nappliance_policy_tests_failing 1"));
     change(node, "deny 8055/tcp --from 172.17.0.9 --for 1h");
-    wait_for_check(node, NO_PROBLEMS);
+    wait_for_check(node, HEALTHY);
 
     set_clock_offset(&clock, 3_660);
     wait_for_check(node, FAILS);
@@ -227,7 +248,7 @@ fn host_without_its_cluster_may_have_an_old_policy() {
     cluster.nodes[0].kill();
     let node = &cluster.nodes[1];
     wait_quorum_lost(&cluster, 1);
-    assert_has(&ctl(node, "status").success(), &["h2 is protected", "its policy may be old"]);
+    assert_has(&ctl(node, "status").success(), &["h2 is protected", "its rules may be old"]);
     assert_has(&ctl(node, "status h1").success(), &["h1 is not answering"]);
     eventually_true("the metric", || metrics(node).contains("\nappliance_policy_may_be_old 1"));
 }

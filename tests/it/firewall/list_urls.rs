@@ -9,7 +9,7 @@ use appliance_tests::testbed::Testbed;
 
 use super::list_server::{ListServer, PORT, PUBLIC};
 use super::lists::{content, require_trials, wait_for_finding};
-use super::{assert_has, change, ctl};
+use super::{assert_has, change, ctl, json};
 
 const THREE: &str = "192.0.2.1\n192.0.2.3\n192.0.2.5\n";
 
@@ -46,7 +46,9 @@ fn blocked_list_follows_its_urls_without_a_trial_or_a_clock() {
         &["can read the URL", "reserved networks: 10.0.0.0/8", "--ssh-from: 203.0.113.0/25"],
     );
     assert_eq!(content(node, "feed"), "203.0.113.128/25 2001:db8::/32");
-    assert_has(&ctl(node, "status").success(), &["feed: changed", "ago, refreshed every 1"]);
+    assert_has(&ctl(node, "status").success(), &["the list feed (2 networks, updated 20"]);
+    let age = &json(&ctl(node, "status --json"))["lists"][0];
+    assert!(age["changed"].is_string() && age["everySeconds"] == 1, "{age}");
     assert_has(&node.ctl_with(&["block", "-f", "-", "--list", "feed"], THREE).failure(), &["follows a URL"]);
 
     require_trials(node);
@@ -171,7 +173,7 @@ fn operator_can_end_a_url_but_not_set_one() {
     assert_has(&ctl(node, &apply).err, &["can read the URL"]);
     wait_for_content(node, "192.0.2.1 192.0.2.3 192.0.2.5");
     let with_url = testbed.revision();
-    assert_has(&operator("unblock --list feed").success(), &["Unblocked: list feed"]);
+    assert_has(&operator("unblock --list feed").success(), &["Unblocked list feed"]);
     assert_has(&operator("refresh feed").failure(), &["has no URL"]);
     assert_has(&operator(&format!("rollback {with_url} --now")).failure(), &["needs the role admin"]);
 }

@@ -48,7 +48,7 @@ fn network_that_is_never_blocked_leaves_stored_and_later_blocks() {
     let _ = block(&testbed, "172.17.0.3\n172.17.0.8/31\n").success();
     change(node, "block 172.17.0.9 --by jail");
     let blocked = testbed.revision();
-    assert_has(&change(node, "never-block 172.17.0.9"), &["Taken out of: block-172.17.0.9", "list-bad.1"]);
+    assert_has(&change(node, "never-block 172.17.0.9"), &["Took it out of block-172.17.0.9", "list-bad.1"]);
     hosts.check("stored", "x → h1:22 ✔, h2 → h1:22 ✘");
     assert_has(&ctl(node, "block 172.17.0.9 --by jail").failure(), &["is never blocked"]);
     assert_has(
@@ -93,7 +93,7 @@ fn list_is_replaced_as_a_whole_or_not_at_all() {
     let second = block(&testbed, "{\"cidr\": \"172.17.0.3/32\"}\n{\"cidr\": \"192.0.2.0/24\"}\n").success();
     assert_has(&second, &["1 added (172.17.0.3), 1 removed (172.17.0.9)"]);
     hosts.check("second", "x → h1:22 ✔, h2 → h1:22 ✘");
-    assert_has(&ctl(&testbed.node, "status").success(), &["list bad (2 entries)"]);
+    assert_has(&ctl(&testbed.node, "status").success(), &["the list bad (2 networks,"]);
     assert_has(&ctl(&testbed.node, "unblock 192.0.2.7").failure(), &["192.0.2.0/24 in the list bad"]);
     change(&testbed.node, "unblock --list bad");
     hosts.check("deleted", "h2 → h1:22 ✔");
@@ -130,5 +130,5 @@ fn list_has_half_a_million_entries() {
         &["1 added (172.17.0.3), 1 removed"],
     );
     TestHosts::of(&testbed).check("second", "x → h1:22 ✔, h2 → h1:22 ✘");
-    assert_has(&ctl(&testbed.node, "status").success(), &["list bad (500000 entries)"]);
+    assert_has(&ctl(&testbed.node, "status").success(), &["the list bad (500,000 networks,"]);
 }

@@ -73,7 +73,7 @@ fn rule_has_the_ports_of_a_profile_and_its_name_as_the_comment() {
     assert_eq!(json(&shop.run("appliance allow 'Shop Full' --json"))["changed"], false);
 
     let samba = shop.run("appliance allow Samba");
-    assert_eq!(samba.out, "Allowed: 445/tcp from anywhere to h1\n");
+    assert_eq!(samba.out, "* Allowed 445/tcp from anywhere to h1\n");
     assert_has(&samba.err, &["also has 139/tcp"]);
 
     // The exported file needs no profile, and a file cannot use one.
@@ -143,10 +143,10 @@ fn commands_that_read_take_the_name_of_a_profile() {
     }
 
     shop.bed.node.stop();
-    let list = shop.run("appliance app list").success();
+    let list = shop.run("appliance app list -o wide").success();
     assert_has(
         &list,
-        &["https 443/tcp built in", "Shop Full 8055/tcp,8056/tcp /etc/ufw/", "Broken - /etc/ufw/"],
+        &["https 443/tcp built in", "Shop Full 8055/tcp, 8056/tcp /etc/ufw/", "Broken - /etc/ufw/"],
     );
     assert_has(&shop.run("appliance app info samba -o pretty").success(), &["445/tcp", "also has 139/tcp"]);
     assert_has(&shop.run("appliance services tilll").failure(), &["did you mean till?"]);

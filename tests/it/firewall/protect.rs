@@ -12,7 +12,7 @@ use appliance_tests::testbed::{BARE, Testbed, object};
 use appliance_tests::trials::trial_name;
 
 use super::ssh_search::configure_sshd;
-use super::{assert_has, change, ctl, objects, protected};
+use super::{assert_has, change, ctl, json, objects, protected};
 
 #[test]
 fn protect_closes_all_but_the_named_ports_and_unprotect_opens_them() {
@@ -22,11 +22,11 @@ fn protect_closes_all_but_the_named_ports_and_unprotect_opens_them() {
     let _others = Listeners::new(&testbed.h1.namespace, &[179, 2379]);
     assert_has(&ctl(node, "status").success(), &["h1 is NOT protected"]);
     let asked = ctl(node, "protect --allow https --ssh-port 22");
-    assert_has(&asked.out, &["SSH stays open at: 22/tcp", "Will be closed: 22/udp"]);
+    assert_has(&asked.out, &["Unchanged: 22/tcp (SSH)", "- 22/udp anyone nobody"]);
     assert_has(&asked.failure(), &["add --yes"]);
     hosts.check("not confirmed", "x → h1:8055 ✔");
 
-    assert_has(&change(node, "protect --allow https --ssh-port 22 --yes"), &["Protected: h1"]);
+    assert_has(&change(node, "protect --allow https --ssh-port 22 --yes"), &["Protected h1"]);
     hosts.check(
         "protected",
         "x → h1:443 ✔, x → h1/6:443 ✔, x → h1:22 ✔, x → h1/6:22 ✔, x → h1 ping ✔, x → h1/6 ping ✔, x → h1:8055 ✘, \
@@ -34,8 +34,8 @@ fn protect_closes_all_but_the_named_ports_and_unprotect_opens_them() {
          h1 → lo:8055 ✔, h1 → lo/6:8055 ✔, h1 → h1:8055 ✔",
     );
     let status = ctl(node, "status").success();
-    assert_has(&status, &["h1 is protected", "Listening, closed: 22/udp", "Blocked: nothing", "Trial: none"]);
-    assert!(!status.contains("Calico"), "{status}");
+    assert_has(&status, &["h1 is protected", "22/udp - nobody", "Blocked: nothing"]);
+    assert!(!status.contains("Trial:") && !status.contains("Calico"), "{status}");
 
     let before = objects(node);
     assert_has(&change(node, "protect --allow https --ssh-port 22"), &["Already protected: h1"]);
@@ -69,7 +69,7 @@ fn ssh_server_on_another_port_stays_reachable() {
     let mut testbed = Testbed::new();
     let _server = Listeners::new(&testbed.h1.namespace, &[2222]);
     let _settings = configure_sshd(&mut testbed.node, "Port 2222");
-    assert_has(&change(&testbed.node, "protect --yes"), &["SSH stays open at: 22/tcp, 2222/tcp"]);
+    assert_has(&change(&testbed.node, "protect --yes"), &["Unchanged: 22/tcp (SSH), 2222/tcp (SSH)"]);
     TestHosts::of(&testbed).check("other port", "x → h1:2222 ✔, x → h1:8055 ✘");
 
     change(&testbed.node, "protect --yes --ssh-from 172.17.0.3");
@@ -79,7 +79,7 @@ fn ssh_server_on_another_port_stays_reachable() {
         .h1
         .namespace
         .shell("iptables-nft -t nat -A PREROUTING -p tcp --dport 7022 -j REDIRECT --to-ports 2222");
-    assert_has(&change(&testbed.node, "protect --yes"), &["7022/tcp (redirected)"]);
+    assert_has(&change(&testbed.node, "protect --yes"), &["+ 7022/tcp nobody 172.17.0.3 (to :2222)"]);
     TestHosts::of(&testbed).check("redirected", "x → h1:7022 ✘, h2 → h1:7022 ✔");
 
     change(&testbed.node, "allow 2222/tcp --limit 6/30s");
@@ -94,15 +94,16 @@ fn protect_in_an_ssh_session_is_a_trial_and_keeps_the_port_of_the_session() {
         || packets::open(&testbed.x.namespace, IpAddr::V4(testbed.h1.ipv4), 8060).expect("a connection");
     let started = node.ctl_in_session(&login(), &["protect", "--yes"]);
     assert_has(&started.err, &["only a trial", "appliance trial confirm t-", "--now"]);
-    assert_has(&started.success(), &["Protected: h1 (on trial)"]);
+    assert_has(&started.success(), &["Protected h1 (on trial)"]);
     hosts.check("on trial", "x → h1:8060 ✔, x → h1:8055 ✘");
-    assert_has(&ctl(node, "status").success(), &["h1 is protected", "is open and shown above"]);
+    assert_has(&ctl(node, "status").success(), &["h1 is protected only on trial", "is included above"]);
     change(node, "trial abort");
     eventually_true("the host to be open", || testbed.reaches(8055));
 
     let _ = node.ctl_in_session(&login(), &["protect", "--yes"]).success();
     let _ = node.ctl_in_session(&login(), &["trial", "confirm"]).success();
-    assert_has(&ctl(node, "status").success(), &["h1 is protected", "Trial: none"]);
+    let status = ctl(node, "status").success();
+    assert!(status.starts_with("* h1 is protected") && !status.contains("Trial:"), "{status}");
 }
 
 #[test]
@@ -132,7 +133,7 @@ fn published_port_is_closed_until_it_is_allowed() {
         TestHosts::new(&[("h1", &testbed.h1), ("x", &testbed.x), ("h2", &testbed.h2), ("c", &container)]);
     let status = || ctl(node, "status -o wide").success();
     let closed = |status: &String| {
-        status.lines().any(|line| line.contains("closed:") && line.contains("7001/tcp (published)"))
+        status.lines().any(|line| line.split_whitespace().take(3).eq(["7001/tcp", "(published)", "nobody"]))
     };
     eventually("the published port", status, closed);
     node.wait_enforced();
@@ -146,10 +147,10 @@ fn published_port_is_closed_until_it_is_allowed() {
 
     change(node, "allow 7001/tcp --from 172.17.0.9");
     hosts.check("allowed", "x → h1:7001 ✔, h2 → h1:7001 ✘, x → h1:7003 ✘, x → c:80 ✘");
-    assert!(!closed(&status()));
+    assert_has(&status(), &["7001/tcp (published) 172.17.0.9"]);
     for (client, verdict) in [("172.17.0.9", "Allow"), ("172.17.0.3", "Deny")] {
-        let trace = ctl(node, &format!("trace --from {client} --to h1:7001/tcp")).out;
-        assert!(trace.starts_with(verdict), "{trace}");
+        let trace = json(&ctl(node, &format!("trace --from {client} --to h1:7001/tcp --json")));
+        assert_eq!(trace["verdict"], verdict, "{trace}");
     }
     change(node, "block 172.17.0.9");
     hosts.check("blocked", "x → h1:7001 ✘");

@@ -36,7 +36,10 @@ fn rules_open_and_close_ports_and_deny_wins() {
     }
     assert_has(
         &ctl(node, "status").success(),
-        &["8060 ", "172.17.0.8/29", "allow-8060", "8061 deny out to 172.17.0.9"],
+        &[
+            "8060 - 172.17.0.8/29 allow 8060 --from 172.17.0.8/29 --to h1",
+            "OUTGOING RULES deny 8061 --out --from h1 --to 172.17.0.9",
+        ],
     );
     assert_has(&ctl(node, "allow 8060 --remove").err, &["allow 8060 --from 172.17.0.8/29 --to h1 --remove"]);
     assert_has(&change(node, "allow 8061 --to all"), &["Allowed"]);

@@ -277,7 +277,8 @@ fn host_that_cannot_write_can_check() {
     let device = add_restricted(&mut cluster);
     let run = |flag| cluster.nodes[device].ctl_with(&["sync", "-f", "-", flag], "block 192.0.2.7\n");
     let checked = run("--check");
-    assert_eq!((checked.code, checked.out.as_str()), (1, "+ block 192.0.2.7\n"), "{checked:?}");
+    let difference = checked.out.split("\n\n").next();
+    assert_eq!((checked.code, difference), (1, Some("  + block 192.0.2.7")), "{checked:?}");
     assert_has(&run("--yes").failure(), &["restricted"]);
     assert_eq!(exported(&cluster.nodes[0]), "");
 }

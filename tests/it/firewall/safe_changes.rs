@@ -67,11 +67,21 @@ fn each_way_to_write_says_whether_it_has_changed_something() {
 fn impact_of_a_command_has_the_recent_flows_and_changes_nothing() {
     let testbed = with_flow();
     let node = &testbed.node;
-    for line in ["allow 8055/tcp --remove", "deny any --from 172.17.0.9", "block 172.17.0.9"] {
+    for (line, result, afterwards) in [
+        ("allow 8055/tcp --remove", "Would remove", "nobody"),
+        ("deny any --from 172.17.0.9", "Would deny", "anyone except 172.17.0.9"),
+        ("block 172.17.0.9", "Would block", "anyone except 172.17.0.9"),
+    ] {
         let text = ctl(node, &format!("{line} --impact")).success();
-        assert_has(&text, &["(dry run)", "would be denied: 1", "h1: 8055/tcp from 172.17.0.9 to h1"]);
+        assert_has(&text, &[result, "LOSES ACCESS", &format!("8055/tcp anyone {afterwards} 172.17.0.9")]);
+
+        let impact = json(&ctl(node, &format!("{line} --impact --json")));
+        let rows = impact["plan"]["tables"][0]["rows"].as_array().expect("rows");
+        assert_eq!(rows.iter().filter(|row| row["loses"] != "").count(), 1, "{impact}");
     }
-    assert_has(&ctl(node, "undo --impact").success(), &["port 8056", "would be denied: 0"]);
+    let undone = ctl(node, "undo --impact").success();
+    assert_has(&undone, &["Would undo", "- 8056/tcp anyone nobody"]);
+    assert!(!undone.contains("LOSES ACCESS"), "{undone}");
     assert!(testbed.reaches(8055) && testbed.reaches(8056));
 }
 
@@ -116,7 +126,8 @@ fn undo_takes_back_one_change_on_trial_and_leaves_later_ones() {
     );
     assert_eq!(open(), [true, true, false]);
     change(node, "trial abort");
-    assert_has(&ctl(node, &format!("undo {first} --now --wait")).success(), &["Undid revision"]);
+    let undone = ctl(node, &format!("undo {first} --now --wait")).success();
+    assert_has(&undone, &[&format!("Undid change {first}.")]);
     assert_eq!(open(), [false, true, true]);
     assert_has(&ctl(node, "status").success(), &["203.0.113.7"]);
 }

@@ -55,11 +55,8 @@ fn greet(host: &Host, port: u16, target: Option<Ipv4Addr>) {
 /// The SSH ports in the preview of `protect`.
 fn found(node: &Node) -> String {
     let preview = ctl(node, "protect --dry-run").success();
-    preview
-        .lines()
-        .find_map(|line| line.trim().strip_prefix("SSH stays open at: "))
-        .expect(&preview)
-        .to_owned()
+    let unchanged = preview.lines().find_map(|line| line.trim().strip_prefix("Unchanged: ")).expect(&preview);
+    Vec::from_iter(unchanged.split(", ").filter_map(|service| service.strip_suffix(" (SSH)"))).join(", ")
 }
 
 #[test]
@@ -144,7 +141,7 @@ fn open_port_follows_the_server_of_a_restricted_host_with_its_limits() {
         [reaches(&office, 2222), reaches(&stranger, 2222), reaches(&office, 2223)],
         [true, false, false]
     );
-    assert_has(&ctl(leader, "history").success(), &["has found its SSH server"]);
+    assert_has(&ctl(leader, "history -o wide").success(), &["has found its SSH server"]);
     assert_eq!(ctl(leader, "export").success(), exported);
 
     // A stop of the server changes no port, and a named port at which the server has never been stays too.

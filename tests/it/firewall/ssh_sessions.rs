@@ -71,7 +71,7 @@ fn protect_is_a_trial_that_only_a_new_login_of_the_operator_confirms() {
         let _guesser = login(&testbed, &testbed.h2);
         assert_has(&ctl("trial confirm").failure(), &["from other addresses"]);
         let _new = login(&testbed, &testbed.x);
-        assert_has(&ctl("trial confirm").success(), &["Kept as revision"]);
+        assert_has(&ctl("trial confirm").success(), &["Kept as change"]);
     }
 }
 

@@ -57,7 +57,7 @@ impl Fleet<'_> {
         self.note(line, &output)
     }
 
-    /// Runs a command that says itself what it changes, without a plan.
+    /// Runs a command as a script does, which needs nothing of its output.
     pub(super) fn script(&mut self, line: &str) {
         let output = self.server.node.ctl(&Vec::from_iter(line.split_whitespace()));
         self.note(line, &output);
@@ -317,8 +317,14 @@ impl Fleet<'_> {
 
         let check = self.server.node.ctl(&["cluster", "check", "-o", "json"]);
         let result: Value = serde_json::from_str(&check.out).unwrap_or_default();
-        let problems: Vec<String> =
-            serde_json::from_value(result["problems"].clone()).unwrap_or_else(|_| vec![check.err]);
+        let message = |problem: &Value| problem["message"].as_str().expect("a message").to_owned();
+        let mut problems = match result["problems"].as_array() {
+            Some(problems) => Vec::from_iter(problems.iter().map(message)),
+            None => vec![check.err],
+        };
+
+        // A problem of several hosts has one item for each.
+        problems.dedup();
         self.last_check = Some(Check { at: Instant::now(), summary, problems: problems.clone() });
         problems
     }

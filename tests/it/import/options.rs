@@ -24,7 +24,7 @@ fn import_that_narrows_ssh_elsewhere_is_a_trial_and_a_rollback_undoes_it() {
     assert!(refusal.contains("add --now"), "{refusal}");
     let revision = cluster.metric(0, "store_revision").expect("a revision");
     let output = ctl(0, "import -f - --to role=web --yes", RULES).success();
-    assert!(output.contains("Protected: h2 (on trial)") && output.contains("--to role=web"), "{output}");
+    assert!(output.contains("Protected h2 (on trial)") && output.contains("--to role=web"), "{output}");
     let _ = ctl(0, "trial confirm --force --at-console", "").success();
     let open_rules = "*filter\n:FORWARD DROP\nCOMMIT\n";
     cluster.eventually(

@@ -5,6 +5,7 @@ use appliance_tests::rng::{Rng, seed};
 use super::generate;
 use super::probes::{Probe, Service};
 use super::router::Router;
+use crate::firewall::assert_has;
 
 const CONFIGURATIONS: u64 = 3;
 
@@ -125,10 +126,7 @@ fn zones_of_firewalld_become_commands_that_can_be_removed() {
     assert!(!rules.contains("--ssh-on") && !rules.contains("22/tcp"), "{rules}");
     router.switch("");
     for rule in rules.lines().skip(1) {
-        assert!(
-            router.shell(&format!("appliance {rule} --remove")).success().starts_with("Removed"),
-            "{rule}"
-        );
+        assert_has(&router.shell(&format!("appliance {rule} --remove")).success(), &["Removed the rule"]);
     }
     assert!(
         !router.shell("appliance export | grep -v -e '^#' -e '^protect' || true").success().contains("--")
@@ -156,19 +154,17 @@ fn ufw_ends_and_containers_bans_and_nat_go_on() {
     let commands = "ufw allow ssh; ufw allow 7001 comment 'Zürich'; ufw allow in on eth1; ufw limit 7009/tcp; ufw route allow in on eth1
         ufw --force enable; sed -i s/^MANAGE_BUILTINS=no/MANAGE_BUILTINS=yes/ /etc/default/ufw";
     let _ = router.shell(&format!("{commands}\n{NEIGHBOURS}")).success();
-    assert!(router.shell("appliance status").success().contains("Other firewall:    ufw"));
+    assert_has(&router.shell("appliance status").success(), &["Other firewall: ufw"]);
     assert!(router.shell("appliance allow 80 --dry-run").err.contains("another firewall on h1"));
     let _ = router.shell("appliance protect --yes --now --wait --forward open").success();
     assert!(router.shell("appliance import --steps").failure().contains("would open this host"));
     let _ = router.shell("appliance unprotect --wait").success();
 
     let output = router.switch("");
-    assert!(
-        output.contains("7003/tcp is published")
-            && output.contains("--limit 6/30s")
-            && !output.contains("172.17.5.200"),
-        "{output}"
-    );
+    assert_has(&output, &["7003/tcp is published", "--limit 6/30s"]);
+    // The plan can name the banned address as a client that loses access.
+    let (imported, _plan) = output.split_once("after this change:").expect(&output);
+    assert!(!imported.contains("172.17.5.200"), "{output}");
     let status = router.shell("appliance status -o wide").success();
     assert!(status.contains("# Zürich") && !status.contains("Other firewall"), "{status}");
     let saved = router

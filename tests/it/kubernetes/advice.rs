@@ -2,7 +2,6 @@
 
 use appliance_tests::eventually::eventually;
 use appliance_tests::packets;
-use serde_json::json;
 
 use super::nodes::{API, BALANCER, Nodes, PodNetwork, addresses, check, commands_in, parse};
 
@@ -79,13 +78,6 @@ fn suggestion_has_the_interface_of_a_pod_and_the_port_after_nat() {
     let suggest = || cluster.nodes[0].ctl(&["suggest", "--to", "h1", "--commands"]).success();
     let suggested = eventually("a suggested rule", suggest, |rules| rules.contains("allow"));
     assert!(suggested.contains("allow 16443/tcp --on 'cali*,vxlan.calico' --to h1"), "{suggested}");
-
-    // An older client would write this rule without its interfaces.
-    let request = json!({"apiVersion": "appliance/v1", "kind": "Suggestion", "spec": {"selector": "all()", "seconds": 600}});
-    let response =
-        cluster.nodes[0].api().ask("POST", "/apis/appliance/v1/suggestions?names=true", Some(&request));
-    let rules = response.expect("a response").body["status"]["ingress"].to_string();
-    assert!(rules.contains("10.42.1.5") && !rules.contains("interfaces"), "{rules}");
 
     cluster.change("suggest --to h1 --enforce --confirm 10m --detach");
     cluster.replace_pod();

@@ -3,7 +3,7 @@
 use appliance_tests::eventually::eventually;
 use appliance_tests::packets::Listeners;
 
-use super::nodes::{NODE_PORT, Nodes, PodNetwork, Probe, addresses, check, commands_in, pod_addresses};
+use super::nodes::{NODE_PORT, Nodes, PodNetwork, Probe, addresses, check, pod_addresses};
 
 #[test]
 fn pod_is_filtered_like_any_other_machine() {
@@ -31,13 +31,10 @@ fn older_protection_stays_open_and_says_so_until_the_next_protect() {
     cluster.protect("");
     cluster.change(r#"patch hep protected-h1 -p {"metadata":{"annotations":{"appliance/pods":null}}}"#);
 
-    let warnings = cluster.change("deny 5432/tcp");
-    assert_eq!(commands_in(&warnings, &["protect"]), ["protect h1"], "{warnings}");
+    cluster.change("deny 5432/tcp");
+    let gap = "pods or containers can pass without a rule; to close that: appliance protect h1";
     for command in ["status", "cluster check"] {
-        let says_gap = |output: &appliance_tests::ctl::CommandOutput| {
-            format!("{}{}", output.out, output.err).contains("the pods at cali* reach all its ports")
-        };
-        eventually("the gap", || node.view(command), says_gap);
+        eventually("the gap", || node.view(command), |output| output.out.contains(gap));
     }
 
     let exported = node.ctl(&["export"]).success();

@@ -10,6 +10,13 @@ enum Order {
     ProtectFirst,
 }
 
+/// The advised commands, without those that keep a port open for its present clients.
+fn commands_for_kubernetes(text: &str) -> Vec<String> {
+    let lines = text.lines().filter(|line| !line.contains("for its users"));
+
+    commands_in(&Vec::from_iter(lines).join("\n"), &["allow", "protect"])
+}
+
 /// Follows the plan of a `protect` with these flags, and returns its commands.
 fn follow_plan(network: PodNetwork, flags: &str, order: Order) -> Vec<String> {
     let cluster = Nodes::new(2, network);
@@ -40,13 +47,12 @@ fn follow_plan(network: PodNetwork, flags: &str, order: Order) -> Vec<String> {
     let plan = cluster.nodes[0]
         .view(&format!("protect --all --ssh-port 22 --label role=k8s --dry-run {flags}"))
         .success();
-    let of_kubernetes = plan.lines().filter(|line| !line.contains("for its users"));
-    let commands = commands_in(&Vec::from_iter(of_kubernetes).join("\n"), &["allow", "protect"]);
+    let commands = commands_for_kubernetes(&plan);
 
-    // A script gets the same commands as warnings.
+    // With `--json`, the same commands are warnings.
     if order == Order::ProtectFirst {
-        let warnings = cluster.protect(&format!("--label role=k8s {flags}"));
-        assert_eq!(commands_in(&warnings, &["allow", "protect"]), commands, "{plan}");
+        let warnings = cluster.protect(&format!("--label role=k8s --json {flags}"));
+        assert_eq!(commands_for_kubernetes(&warnings), commands, "{plan}");
     }
 
     for command in &commands {

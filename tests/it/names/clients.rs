@@ -38,14 +38,12 @@ fn access_follows_the_name_and_ends_with_it() {
     assert_has(
         &status,
         &[
-            &format!("8443/tcp allow {HOME}"),
+            &format!("{HOME} allow 8443/tcp --from {HOME} --to h1"),
             &format!("Clients by name: {HOME} ({}, {})", old.ipv4, old.ipv6),
         ],
     );
-    assert!(
-        status.lines().any(|line| line.starts_with("Listening, open") && line.contains("8443/tcp")),
-        "{status}"
-    );
+    let row = status.lines().find(|line| line.starts_with("  8443/tcp ")).expect(&status);
+    assert_eq!(row.split_whitespace().nth(2), Some(HOME), "{status}");
 
     let file = internet.ctl("export").success();
     let mistyped = internet.ctl_with("sync -f - --yes", &file.replace(HOME, "hmoe.example.net"));

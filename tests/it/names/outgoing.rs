@@ -185,10 +185,8 @@ fn only_the_present_resolvers_of_the_host_teach() {
 fn trace_status_impact_and_the_rules_file_know_the_names() {
     let internet = with_names();
     let trace = |to: &str| internet.ctl(&format!("trace --from h1 --to {to}:443"));
-    assert_has(
-        &trace("x.pay.example.com").success(),
-        &["h1 has looked up x.pay.example.com", "allow-443-out"],
-    );
+    let rule = "allow 443 --out --from h1 --to '*.pay.example.com,deb.example.org'";
+    assert_has(&trace("x.pay.example.com").success(), &["h1 has looked up x.pay.example.com", rule]);
     assert_eq!(trace("other.example.com").code, 1);
     let [learned, other] = ["deb.example.org", "other.example.com"].map(|name| internet.address(name));
     assert_eq!([learned, other].map(|address| trace(&address.to_string()).code), [0, 1]);
@@ -199,19 +197,16 @@ fn trace_status_impact_and_the_rules_file_know_the_names() {
     internet.resolver.set("deb.example.org", Record::Fixed(vec![learned]));
     assert!(!internet.learns("deb.example.org") && trace("deb.example.org").code == 1, "a Deny wins");
 
-    assert_has(&internet.ctl("status").success(), &["443 allow out to *.pay.example.com,deb.example.org"]);
+    assert_has(&internet.ctl("status").success(), &[rule]);
+    let closed = |port: &str| format!("- outgoing: {port} *.pay.example.com, deb.example.org nobody");
     let impact = internet.ctl(&format!("{ALLOW} --remove --impact")).success();
-    assert_has(
-        &impact,
-        &[
-            "Denied after the change: protected-h1 egress: tcp,udp port 443 to *.pay.example.com,deb.example.org",
-        ],
-    );
+    assert_has(&impact, &[&closed("443/tcp"), &closed("443/udp")]);
     let impact = internet.ctl("deny 443/tcp --out --impact").success();
-    assert_has(&impact, &["protected-h1 egress: tcp port 443 to *.pay.example.com,deb.example.org"]);
+    assert_has(&impact, &[&closed("443/tcp")]);
+    assert!(!impact.contains("443/udp"), "{impact}");
 
     let file = internet.ctl("export").success();
-    assert_has(&file, &["allow 443 --out --from h1 --to '*.pay.example.com,deb.example.org'"]);
+    assert_has(&file, &[rule]);
     assert!(!file.contains("no host and no list"), "{file}");
     internet.change(&format!("{ALLOW} --remove"));
     assert_has(

@@ -8,7 +8,6 @@ use appliance_tests::dns::Internet;
 use appliance_tests::eventually::{TIMEOUT, eventually, eventually_true};
 use appliance_tests::packets;
 use appliance_tests::process::KillOnDrop;
-use serde_json::json;
 
 use crate::firewall::assert_has;
 
@@ -38,6 +37,11 @@ fn apt(internet: &Internet) -> bool {
     succeeds(internet, "APT_CONFIG=/run/apt/apt.conf apt-get update --error-on=any")
 }
 
+/// The row of `drops` or `flows` that has this name in the column TO.
+fn row_to<'a>(table: &'a str, name: &str) -> Option<&'a str> {
+    table.lines().find(|line| line.split_whitespace().nth(1) == Some(name))
+}
+
 #[test]
 fn suggested_rules_keep_apt_and_curl_working_while_the_addresses_rotate() {
     let mut internet = Internet::prepare();
@@ -56,7 +60,7 @@ fn suggested_rules_keep_apt_and_curl_working_while_the_addresses_rotate() {
 
     internet.start();
     internet.change("protect --yes --now --outgoing observe --ssh-port 22");
-    assert_has(&internet.ctl("status").success(), &["Outgoing connections are only observed"]);
+    assert_has(&internet.ctl("status").success(), &["Outgoing: open, observed"]);
     assert!(!internet.h1.namespace.shell("nft list table inet appliance").contains("dns/hold"));
 
     // The recorder assigns new connections to the earlier policy until it has noticed the change. A query makes it notice.
@@ -66,7 +70,7 @@ fn suggested_rules_keep_apt_and_curl_working_while_the_addresses_rotate() {
     }
     let drops = || internet.ctl("drops").success();
     let drops = eventually("both names", drops, |out| {
-        out.contains("deb.example.org (") && out.contains("api.example.com (")
+        row_to(out, "deb.example.org").is_some() && row_to(out, "api.example.com").is_some()
     });
     assert_has(&drops, &["appliance allow 8080/tcp --out --from h1 --to deb.example.org"]);
     let commands = internet.ctl("suggest --commands").success();
@@ -75,20 +79,6 @@ fn suggested_rules_keep_apt_and_curl_working_while_the_addresses_rotate() {
 
     // Incoming connections stay closed.
     assert!(!packets::tcp(&internet.x.namespace, internet.h1.ipv4.into(), 443));
-
-    // An older ctl would drop the names from these rules.
-    let body = json!({"spec": {"selector": "all()", "seconds": 3600}});
-    let older = internet
-        .node
-        .api()
-        .ask("POST", "/apis/appliance/v1/suggestions", Some(&body))
-        .expect("a response")
-        .body;
-    assert_eq!(
-        (&older["status"]["egress"], &older["status"]["needsReview"]),
-        (&json!([]), &json!(true)),
-        "{older}"
-    );
 
     // The names are saved with the other records.
     internet.node.stop();
@@ -102,11 +92,8 @@ fn suggested_rules_keep_apt_and_curl_working_while_the_addresses_rotate() {
     }
     assert!(is_curl_denied(&internet, "other.example.com") && is_curl_denied(&internet, "198.19.0.1"));
     let denied = || internet.ctl("drops --verdict deny").success();
-    let denied = eventually("the denied name", denied, |out| out.contains("other.example.com ("));
+    let denied = eventually("the denied name", denied, |out| row_to(out, "other.example.com").is_some());
     assert!(!denied.contains("deb.example.org") && !denied.contains("api.example.com"), "{denied}");
     let flows = internet.ctl("flows --verdict allow").success();
-    assert!(
-        flows.lines().any(|line| line.contains("deb.example.org (") && line.contains("allow-8080-tcp")),
-        "{flows}"
-    );
+    assert_has(row_to(&flows, "deb.example.org").expect(&flows), &[lines[0]]);
 }

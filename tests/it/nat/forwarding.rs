@@ -17,7 +17,7 @@ fn open_host_forwards_only_for_nat_and_only_while_it_has_some() {
     let (p0, p1) = (&gateway.p0, &gateway.p1);
     let said = gateway.change(&format!("port-forward 8080/tcp --to {INNER}:443"));
 
-    assert_has(&said, &["Forwarded: 8080/tcp of h1", "switches IPv4 forwarding on", "sees the real clients"]);
+    assert_has(&said, &["Forwarded 8080/tcp of h1", "switches IPv4 forwarding on", "sees the real clients"]);
     assert!(tcp(&p0.namespace, gateway.outside(), 8080));
     assert!(!tcp(&p0.namespace, p1.ipv4.into(), 443) && !tcp(&p1.namespace, p0.ipv4.into(), 443));
 
@@ -40,12 +40,12 @@ fn traces_and_drops_show_what_is_not_for_nat() {
         eventually_true("a traced packet", || {
             !tcp(&gateway.p0.namespace, gateway.p1.ipv4.into(), 443) && live.is_finished()
         });
-        assert_has(&live.join().expect("ctl has run").out, &["Deny", "no NAT rule needs the packet"]);
+        assert_has(&live.join().expect("ctl has run").out, &["x Denied", "forwards only for NAT"]);
     });
 
     let drops = eventually("the flow", || gateway.ctl("drops --port 443").out, |text| text.contains(INNER));
     assert_has(&drops, &["only for NAT"]);
-    assert!(!drops.contains("allowed now") && !drops.contains("To admit"), "{drops}");
+    assert!(!drops.contains("allowed now") && !drops.contains("To allow"), "{drops}");
 }
 
 #[test]

@@ -69,7 +69,10 @@ fn views_show_the_open_port_and_its_translation() {
 
     assert_has(
         &gateway.ctl("status").success(),
-        &["8080/tcp", &format!("NAT: {FORWARD}"), "NAT: masquerade --on eth1"],
+        &[
+            &format!("8080/tcp (published) any IPv4 address {FORWARD}"),
+            "RULES FOR FORWARDING masquerade --on eth1",
+        ],
     );
     assert_has(&gateway.ctl("report").success(), &["8080/tcp", "shop"]);
     assert_has(

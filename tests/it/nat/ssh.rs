@@ -30,7 +30,7 @@ impl Gateway {
         packets::tcp(&self.p0.namespace, address, port)
     }
 
-    /// What a dry run of `sync` says about the present rules without their forwards.
+    /// The warnings of a dry run of `sync` with the present rules without their forwards.
     fn sync_without_forwards(&self) -> String {
         let exported = self.ctl("export").success();
         let file =
@@ -40,7 +40,8 @@ impl Gateway {
         let unconfirmed = self.node.ctl_with(&["sync", "-f", "-"], &file);
         assert!(!unconfirmed.err.contains("this narrows SSH"), "{unconfirmed:?}");
 
-        self.node.ctl_with(&["sync", "-f", "-", "--dry-run"], &file).err
+        // Only `--json` has the warnings that repeat the plan.
+        self.node.ctl_with(&["sync", "-f", "-", "--dry-run", "--json"], &file).err
     }
 }
 
@@ -125,7 +126,8 @@ fn masquerading_forward_opens_ssh_of_a_member_that_admits_only_its_gateway() {
     let _ = inner.ctl_with(&["join", &format!("{INSIDE}:6443")], &token).success();
 
     // A host describes its network in the background.
-    let knows_inner = || gateway.ctl(&format!("trace 192.0.2.1 {INNER}:22")).out.contains("inner eth0");
+    let trace = format!("trace 192.0.2.1 {INNER}:22 -o wide");
+    let knows_inner = || gateway.ctl(&trace).out.contains("inner eth0");
     eventually_true("the network of the inner host", knows_inner);
 
     // Without `--on`, the gateway would hide the clients of the inner network in any case.

@@ -104,7 +104,7 @@ fn machine_does_not_get_into_the_other_networks_of_the_host() {
     gateway.change(&command());
     gateway.node.wait_for_addresses_of("h1");
 
-    let trace = || gateway.ctl(&format!("trace {INNER} 10.77.0.5:80 --via h1"));
+    let trace = || gateway.ctl(&format!("trace {INNER} 10.77.0.5:80 --via h1 -o wide"));
     eventually_true("the route to the third network", || trace().out.contains("forwarding is closed"));
     assert_ne!(trace().code, 0);
 }
@@ -152,7 +152,10 @@ fn status_names_the_rule_at_its_address() {
         assert_eq!(gateway.rows_with(port, "port-forward any"), [format!("{port} at {PUBLIC}")]);
     }
     assert_eq!(gateway.rows_with("8080/tcp", "port-forward any"), [""; 0]);
-    assert_eq!(gateway.ctl("status").success().matches("port-forward any").count(), 1);
+
+    // The command has a rule for each direction, but only one line below the table of ports.
+    let status = gateway.ctl("status").success();
+    assert_eq!(status.matches("\n  port-forward any").count(), 1, "{status}");
 
     let view = gateway.0.node.view("status").out;
     assert!(view.contains("all other ports at") && !view.contains("546/udp"), "{view}");

@@ -143,7 +143,7 @@ fn check_names_each_problem_with_a_command_and_is_quiet_without_one() {
             found.code == 1 && found.out.lines().any(|line| line.contains(problem) && line.contains(command))
         });
     };
-    assert_finds("h1 is unprotected", "appliance apply");
+    assert_finds("h1 is unprotected", "appliance protect h1");
     testbed.node.apply(BARE);
     eventually("no problem", check, |found| found.code == 0 && found.out.is_empty() && found.err.is_empty());
     for repairs in 1..=3 {
@@ -163,7 +163,7 @@ fn status_says_whether_a_member_can_be_restarted() {
     let assert_says = |cluster: &Cluster, text: &str, of_first: bool| {
         cluster.eventually(
             text,
-            || cluster.ctl(0, &["cluster", "status"]).out,
+            || cluster.ctl(0, &["cluster", "status", "-o", "wide"]).out,
             |status| status.contains(text),
         );
         assert_eq!(cluster.member_seen_by(0, 0).expect("a status")["canRestart"], of_first);

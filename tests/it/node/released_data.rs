@@ -85,7 +85,9 @@ fn migration_continues_after_a_crash_before_each_step() {
             nodes.iter_mut().any(Node::has_ended)
         });
         for node in nodes.iter_mut() {
-            node.kill();
+            if !node.has_ended() {
+                node.kill();
+            }
             node.unset_environment("APPLIANCE_FAULT");
         }
     }

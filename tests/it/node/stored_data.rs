@@ -55,7 +55,7 @@ fn invalid_stored_object_opens_nothing() {
         testbed.node.run();
         testbed.node.wait_enforced();
         assert!(!testbed.reaches(8055) && testbed.reaches(22), "{spec}");
-        let trace = testbed.node.ctl(&["trace", "--from", "172.17.0.9", "--to", "h1:8055/tcp"]);
+        let trace = testbed.node.ctl(&["trace", "--from", "172.17.0.9", "--to", "h1:8055/tcp", "-o", "wide"]);
         assert!(trace.out.starts_with("Deny"), "{spec}: {trace:?}");
         testbed.node.delete(kind, name);
     }

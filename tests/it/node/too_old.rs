@@ -40,7 +40,7 @@ fn check_commands(node: &Node, host: &str, port: u16) {
     assert!(view.code == 0 && view.out.starts_with("! ") && names_version(&view.out), "{view:#?}");
 
     let script = ctl(node, &format!("allow {}/tcp --to {host}", port + 1));
-    assert!(script.code == 0 && names_version(&script.err) && !names_version(&script.out), "{script:#?}");
+    assert!(script.code == 0 && script.out.starts_with("! ") && names_version(&script.out), "{script:#?}");
 
     let waiting = ctl(node, &format!("allow {}/tcp --to {host} --wait --timeout 1h", port + 2));
     assert!(waiting.code == 1 && names_version(&waiting.err), "{waiting:#?}");
@@ -89,7 +89,7 @@ fn too_old_host_says_so_on_all_members_if_the_level_rises_while_it_runs() {
 
     for (node, port) in cluster.nodes.iter().zip([8055, 9000, 9010]) {
         // Each node learns the versions of the others in the background.
-        eventually_true("the version to be known", || names_version(&ctl(node, "allow 80/tcp --to h3").err));
+        eventually_true("the version to be known", || names_version(&ctl(node, "allow 80/tcp --to h3").out));
         check_commands(node, "h3", port);
     }
 

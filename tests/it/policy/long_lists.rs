@@ -51,7 +51,7 @@ fn limited_rule_of_a_long_policy_in_a_long_list_works_on_trial() {
     eventually(
         "the rules",
         || ctl(&bed.node, "flows").out,
-        |text| text.contains("default/p200 rule 71") && text.contains("default/p200 rule 91"),
+        |text| text.contains("policy p200, rule 71") && text.contains("policy p200, rule 91"),
     );
     change(&bed.node, "trial abort");
     TestHosts::of(&bed).check("aborted", "x → h1:8055 ✘");
@@ -69,7 +69,7 @@ fn drops_name_a_rule_without_a_chain_of_its_own_also_after_its_part_was_written_
     assert!(table.contains("ingress 0 gnp/p300") && !table.contains("chain gnp/p300/"));
     TestHosts::of(&bed).check("denied", "x → h1:8055 ✘");
     bed.node.apply(&(policy(299, &other(1_001)) + &policy(301, &to_8055("Allow"))));
-    eventually("the rule", || ctl(&bed.node, "drops").out, |text| text.contains("default/p300 rule 1"));
+    eventually("the rule", || ctl(&bed.node, "drops").out, |text| text.contains("policy p300, rule 1"));
     bed.node.apply(&policy(300, &other(300)));
     TestHosts::of(&bed).check("allowed", "x → h1:8055 ✔, x → h1:8056 ✘");
 }
@@ -116,5 +116,5 @@ fn flows_name_the_rule_of_an_endpoint_whose_policies_the_report_does_not_list() 
     let endpoints = bed.node.current_report()["status"]["endpoints"].clone();
     assert!(endpoints[63]["unlistedPolicies"].as_u64() > Some(ITEMS.into()), "{:#}", endpoints[63]);
     TestHosts::of(&bed).check("allowed", "x → h1:8055 ✔");
-    eventually("the rule", || ctl(&bed.node, "flows").out, |text| text.contains("default/p400 rule 1"));
+    eventually("the rule", || ctl(&bed.node, "flows").out, |text| text.contains("policy p400, rule 1"));
 }

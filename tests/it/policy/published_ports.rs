@@ -19,7 +19,9 @@ const NFT: &str = "nft 'table inet own { chain pre { type nat hook prerouting pr
     }; }'";
 
 fn trace(testbed: &Testbed, from: &Host, port: u16) -> String {
-    testbed.node.ctl(&["trace", "--from", &from.ipv4.to_string(), "--to", &format!("h1:{port}/tcp")]).out
+    let (from, to) = (from.ipv4.to_string(), format!("h1:{port}/tcp"));
+
+    testbed.node.ctl(&["trace", "--from", &from, "--to", &to, "-o", "wide"]).out
 }
 
 fn publish(testbed: &Testbed) {

@@ -123,7 +123,8 @@ fn many_selectors_share_a_large_set_under_a_memory_limit() {
     testbed.node.apply(&block_list("172.17.0.9/32"));
     testbed.node.apply(&policy("apps", "ingress: [{action: Allow}]"));
     let impact = testbed.node.ctl_with(&["diff", "--impact", "-f", "-"], &apps("role"));
-    assert!(impact.out.contains("7956-8055") && !impact.out.contains("Incomplete"), "{impact:?}");
+    let has_row = |port: u16| impact.out.contains(&format!("~ {port}/tcp "));
+    assert!((7_956..=8_055).all(has_row) && !impact.out.contains("Unknown:"), "{impact:?}");
 
     testbed.node.apply(&apps("role"));
     hosts.check("100 selectors", "x → h1:8055 ✘, x → h1:8056 ✔, h2 → h1:8055 ✔, x → h1/6:8055 ✔");

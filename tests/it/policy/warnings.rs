@@ -43,7 +43,7 @@ fn endpoint_of_a_node_without_enforcement_is_a_problem() {
     eventually(
         "the problem",
         || status(&testbed),
-        |status| status.contains("--no-enforce") && !status.contains("No problems"),
+        |status| status.split_once("WHAT TO DO").is_some_and(|(_, list)| list.contains("--no-enforce")),
     );
 }
 
@@ -104,7 +104,7 @@ fn connection_that_got_in_during_a_foreign_change_is_an_alarm_until_it_ends() {
     let connection =
         packets::open(&testbed.x.namespace, IpAddr::V4(testbed.h1.ipv4), 8055).expect("it is open");
     testbed.node.signal(Signal::CONT);
-    let alarm = "connections are open that the policy denies: 1 to 172.17.0.2:8055/tcp";
+    let alarm = "connections are open that the rules deny: 1 to 172.17.0.2:8055/tcp";
     eventually("the alarm", || status(&testbed), |status| status.contains(alarm));
     eventually(
         "the report",
@@ -112,7 +112,7 @@ fn connection_that_got_in_during_a_foreign_change_is_an_alarm_until_it_ends() {
         |all| all.contains(alarm),
     );
     drop(connection);
-    eventually_true("the alarm to end", || status(&testbed).contains("No problems found"));
+    eventually_true("the alarm to end", || status(&testbed).contains("is healthy"));
 }
 
 #[test]
@@ -128,10 +128,6 @@ fn connection_that_got_in_while_the_node_was_stopped_is_an_alarm() {
         let _connection =
             packets::open(&testbed.x.namespace, IpAddr::V4(testbed.h1.ipv4), 8055).expect("it is open");
         testbed.node.run();
-        eventually(
-            "the alarm",
-            || status(&testbed),
-            |status| status.contains("that the policy denies: 1 to"),
-        );
+        eventually("the alarm", || status(&testbed), |status| status.contains("that the rules deny: 1 to"));
     }
 }

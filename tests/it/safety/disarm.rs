@@ -67,7 +67,7 @@ fn host_opens_and_closes_without_a_node() {
     );
     assert!(is_open(&testbed), "the start of the node changes nothing");
 
-    assert!(emergency(&testbed, &["arm"]).success().contains("is in force again"));
+    assert!(emergency(&testbed, &["arm"]).success().contains("are in force again"));
     assert!(!is_open(&testbed));
     assert!(emergency(&testbed, &["arm"]).success().contains("was not disarmed"));
     eventually_true("the report", || testbed.node.report()["status"]["state"] == "Enforcing");
@@ -225,7 +225,7 @@ fn disarmed_host_accepts_no_confirmation() {
         .ctl_with(&["apply", "-f", "-", "--confirm", "5m", "--detach", "--reason", "ticket 88"], BARE)
         .success();
     let _ = disarm(&testbed, "locked out").success();
-    eventually_true("the report", || node.ctl(&["trial", "status"]).out.contains("Disarmed"));
+    eventually_true("the report", || node.ctl(&["trial", "status"]).out.contains("h1 is disarmed"));
     assert_eq!(Api::new(node.socket()).metric("appliance_disarmed").expect("metrics"), Some(1.0));
     let confirm = || node.ctl(&["trial", "confirm", "--at-console"]);
     assert!(confirm().failure().contains("appliance arm"));

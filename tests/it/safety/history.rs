@@ -26,7 +26,8 @@ fn rollback_restores_the_earlier_policy_in_the_kernel() {
     let misspelled = testbed.node.ctl(&["rollback", &good, "--only", "gnp/missing", "--now"]).failure();
     assert!(misspelled.contains("exists neither now nor at revision"), "{misspelled}");
     let listed = testbed.node.ctl(&["rollback", &good, "--dry-run"]).success();
-    assert_eq!(listed, "restore GlobalNetworkPolicy(web)\n");
+    let objects = format!("Would return to change {good}:\n  ~ GlobalNetworkPolicy(web)\n\n");
+    assert!(listed.starts_with(&objects), "{listed}");
     assert!(!testbed.reaches(8055), "nothing was changed");
     let _ = testbed.node.ctl(&["rollback", &good, "--now", "--reason", "undo the mistake"]).success();
     eventually_true("an open port", || testbed.reaches(8055));

@@ -9,6 +9,7 @@ use appliance_tests::records::{put, put_all};
 use appliance_tests::rng::{Rng, seed};
 use appliance_tests::sets::{self, SETS};
 use appliance_tests::testbed::{BARE, Testbed, object, policy, sets_at};
+use appliance_tests::trials::trial_name;
 use serde_json::Value;
 
 const PREFIX: &str = "/calico/resources/v3/projectcalico.org";
@@ -72,7 +73,7 @@ fn other_changes_do_not_remove_old_policy() {
         (format!("trace --from 192.0.2.1 --to h1:80 --at {allowed}"), "to Allow"),
         (format!("trace --from 192.0.2.1 --to h1:80 --at {allowed}"), "addresses and workloads are newer"),
         (format!("diff --from {allowed}"), "-  - action: Allow"),
-        (format!("rollback {allowed} --now"), "restore GlobalNetworkPolicy(web)"),
+        (format!("rollback {allowed} --now"), "~ GlobalNetworkPolicy(web)"),
     ] {
         let printed = ctl(command);
         assert!(printed.out.contains(expected), "{printed:?}");
@@ -152,7 +153,8 @@ fn time_names_its_revision_although_the_clock_was_set_back() {
     let used =
         (first..second).find(|revision| past.err.starts_with(&format!("Using revision {revision} of 2")));
     assert!(used.is_some_and(|used| used > first) && past.out.contains("Deny"), "{past:?}");
-    let trace = testbed.node.ctl(&["trace", "--from", "192.0.2.1", "--to", "h1:80", "--at", time]);
+    let trace =
+        testbed.node.ctl(&["trace", "--from", "192.0.2.1", "--to", "h1:80", "--at", time, "-o", "wide"]);
     assert!(trace.out.starts_with(&format!("Deny at revision {}", used.unwrap_or_default())), "{trace:?}");
 }
 
@@ -184,6 +186,8 @@ fn refused_rollback_changes_nothing() {
 
     let _ = testbed.node.ctl(&["rollback", "2", "--dry-run"]).success();
     let started = rollback(&["--detach", "--only", "gnp/web"]).success();
-    assert!(started.contains("1 object, in force on 1 of 1 nodes. All return in 60s."), "{started}");
+    assert!(started.contains(":\n  + GlobalNetworkPolicy(web)\n\n"), "{started}");
+    assert!(started.contains(" is active on 1 host.\n"), "{started}");
+    assert_eq!(testbed.node.object("trial", &trial_name(&started))["spec"]["duration"], "60s");
     eventually_true("the old policy", || testbed.reaches(8055));
 }

@@ -17,8 +17,10 @@ use appliance_tests::prerequisites;
 use appliance_tests::replicas::REPLICA_ONLY;
 use appliance_tests::router::Routed;
 use appliance_tests::testbed::{ALLOWING, BARE, Testbed, object, policy};
+use serde_json::{Value, json};
 
 const IMPACT: [&str; 4] = ["diff", "-f", "-", "--impact"];
+const IMPACT_AS_JSON: [&str; 5] = ["diff", "-f", "-", "--impact", "--json"];
 const SEVER: [&str; 4] = ["apply", "-f", "-", "--sever"];
 
 /// Both ends of a TCP connection.
@@ -72,6 +74,39 @@ fn assert_prints(output: &CommandOutput, code: i32, lines: &[&str]) {
     );
 }
 
+/// Fails unless the output has each of these lines. The widths of the columns do not count.
+#[track_caller]
+fn assert_plan(output: &CommandOutput, code: i32, rows: &[&str]) {
+    let words = |line: &str| Vec::from_iter(line.split_whitespace()).join(" ");
+    let has_row = |row: &&str| output.out.lines().any(|line| words(line) == *row);
+    assert!(output.code == code && rows.iter().all(has_row), "{}\n{}{}", output.code, output.out, output.err);
+}
+
+/// The part of the JSON of `--impact` that is about open connections.
+#[track_caller]
+fn connections_in(printed: &str) -> Value {
+    let result: Value = serde_json::from_str(printed).unwrap_or_else(|error| panic!("{error}: {printed}"));
+    result["impact"]["connections"].clone()
+}
+
+/// The open connections that cannot reconnect according to the JSON of `--impact`, as sorted lines.
+#[track_caller]
+pub(super) fn denied_connections(printed: &str) -> Vec<String> {
+    let text = |value: &Value| value.as_str().expect("a text").to_owned();
+    let connections = connections_in(printed);
+
+    let mut lines = Vec::new();
+    for node in connections["nodes"].as_array().expect("the nodes") {
+        for example in node["examples"].as_array().expect("the examples") {
+            let (host, from, to) = (text(&node["node"]), text(&example["from"]), text(&example["to"]));
+            let mark = if example["yours"] == true { " (YOU)" } else { "" };
+            lines.push(format!("{host}: {} from {from} to {to}{mark}", example["count"]));
+        }
+    }
+    lines.sort();
+    lines
+}
+
 #[test]
 fn denied_connections_are_listed_and_continue_until_they_are_severed() {
     let testbed = Testbed::enforcing(ALLOWING);
@@ -89,19 +124,21 @@ fn denied_connections_are_listed_and_continue_until_they_are_severed() {
         |protocol| format!("{{action: Deny, protocol: {protocol}, destination: {{ports: ['7001:7003']}}}}");
     let change = policy("deny", &format!("ingress: [{}, {}, {{action: Allow}}]", rule("TCP"), rule("UDP")));
 
-    let expected = [
-        "Endpoints with other verdicts: h1-eth0",
-        "Denied after the change:",
-        "  h1-eth0 ingress: tcp,udp port 7001-7003",
-        "Open connections that cannot reconnect: 4",
-        "  h1: 1 from 172.17.0.9 to 172.17.0.2:7003/tcp (YOU)",
-        "  h1: 1 from 172.17.0.9 to 172.17.0.2:7001/tcp",
-        "  h1: 1 from 172.17.0.9 to 172.17.0.2:7001/udp",
-        "  h1: 1 from fd17::9 to [fd17::2]:7002/tcp",
+    let rows = [
+        "- 7001/udp anyone nobody 172.17.0.9 (connected)",
+        "- 7001-7003/tcp anyone nobody 172.17.0.9 (YOU), fd17::9 (connected)",
+        "- 7002-7003/udp anyone nobody",
     ];
-    assert_prints(&session.ctl(node, &IMPACT, &change), 1, &expected);
+    assert_plan(&session.ctl(node, &IMPACT, &change), 1, &rows);
+    let expected = [
+        "h1: 1 from 172.17.0.9 to 172.17.0.2:7001/tcp",
+        "h1: 1 from 172.17.0.9 to 172.17.0.2:7001/udp",
+        "h1: 1 from 172.17.0.9 to 172.17.0.2:7003/tcp (YOU)",
+        "h1: 1 from fd17::9 to [fd17::2]:7002/tcp",
+    ];
+    assert_eq!(denied_connections(&session.ctl(node, &IMPACT_AS_JSON, &change).out), expected);
     node.apply(&change);
-    assert_prints(&node.ctl(&["sever", "--dry-run"]), 0, &["Open connections that the policy denies: 4"]);
+    assert_prints(&node.ctl(&["sever", "--dry-run"]), 0, &["Open connections that the rules deny: 4"]);
     assert!(denied.carries_data() == [true; 2] && arrives(&client, &server), "open connections continue");
 
     assert_prints(&session.ctl(node, &SEVER, &change), 0, &["Ended connections: 3"]);
@@ -136,11 +173,12 @@ fn forwarded_and_translated_connections_are_severed() {
     let rules = format!("{}, {}, {{action: Allow}}", rule("198.51.100.0/24"), rule("fd98::/64"));
     let change = policy("deny", &format!("applyOnForward: true, ingress: [{rules}]"));
 
-    assert_prints(
-        &node.ctl_with(&IMPACT, &change),
-        1,
-        &["  h1-eth0 forwarded ingress: tcp port 7001-7003 to 198.51.100.0/24 (IPv4)"],
-    );
+    let rows = [
+        "~ forwarded: 7001/tcp to 198.51.100.0/24 anyone anyone on eth1 172.17.0.2 (connected)",
+        "~ forwarded: 7001-7003/tcp to fd98::/64 anyone anyone on eth1 fd17::2 (connected)",
+        "~ forwarded: 7003/tcp to 198.51.100.0/24 anyone anyone on eth1",
+    ];
+    assert_plan(&node.ctl_with(&IMPACT, &change), 1, &rows);
     assert_prints(&node.ctl_with(&SEVER, &change), 0, &["Ended connections: 3"]);
     assert_eq!(denied.each_ref().map(Connection::carries_data), [[false; 2]; 3]);
     assert_eq!(allowed.carries_data(), [true; 2]);
@@ -163,14 +201,11 @@ fn connections_that_are_older_than_the_node_keep_their_direction() {
     node.apply(ALLOWING);
     // Conntrack takes each server for the client, because it sends first.
     assert_eq!([&ssh, &active, &outgoing].map(Connection::carries_data), [[true; 2]; 3]);
-    let expected = [
-        "Open connections that cannot reconnect: 2",
-        "  h1: 1 from 172.17.0.9 to 172.17.0.2:65000/tcp",
-        "  h1: 1 from 172.17.0.9 to 172.17.0.2:7001/tcp",
-    ];
+    let expected =
+        ["h1: 1 from 172.17.0.9 to 172.17.0.2:65000/tcp", "h1: 1 from 172.17.0.9 to 172.17.0.2:7001/tcp"];
     let change = BARE.to_owned()
         + &policy("out", "egress: [{action: Allow, protocol: TCP, destination: {ports: [65000]}}]");
-    assert_prints(&node.ctl_with(&IMPACT, &change), 1, &expected);
+    assert_eq!(denied_connections(&node.ctl_with(&IMPACT_AS_JSON, &change).out), expected);
     assert_prints(&node.ctl_with(&SEVER, &change), 0, &["Ended connections: 2"]);
     assert_eq!([&ssh, &outgoing].map(Connection::carries_data), [[true; 2]; 2]);
     assert_eq!([&active, &idle].map(Connection::carries_data), [[false; 2]; 2]);
@@ -197,17 +232,16 @@ fn impact_has_new_tiers_moved_endpoints_and_broken_tests() {
     let rule = "{action: Allow, protocol: TCP, source: {notNets: [10.0.0.0/8]}, destination: {ports: [443]}}";
     let change = policy("new.web", &format!("tier: new, ingress: [{rule}]"))
         + &object("Tier", "name: new", "order: 1");
-    let expected = [
-        "Allowed after the change:",
-        "  h1-eth0 ingress: tcp port 443 from other than 10.0.0.0/8 (IPv4)",
-        "Open connections that cannot reconnect: 0",
-        "Flows of the last hour that would be denied: 0",
-        "Test cases that the change breaks: 1",
-        "  closed case 1: 172.17.0.9 -> 172.17.0.2:443/tcp: expected Deny, got Allow",
+    let rows = [
+        "+ 443/tcp nobody any IPv4 address except 10.0.0.0/8",
+        "Test cases that the change breaks:",
+        "closed case 1: 172.17.0.9 -> 172.17.0.2:443/tcp: expected Deny, got Allow",
     ];
-    assert_prints(&testbed.node.ctl_with(&IMPACT, &change), 1, &expected);
+    let opened = testbed.node.ctl_with(&IMPACT, &change);
+    assert_plan(&opened, 1, &rows);
+    assert!(!opened.out.contains("LOSES ACCESS"), "{}", opened.out);
     let moved = testbed.node.ctl_with(&IMPACT, &BARE.replace("Name: eth0", "Name: eht0"));
-    assert_prints(&moved, 1, &["Endpoints with other verdicts: h1-eth0 (eht0), h1-eth0 (eth0)"]);
+    assert_plan(&moved, 1, &["~ all other ports anyone on eht0 anyone on eth0"]);
     assert!(!moved.out.contains("forwarded"), "{}", moved.out);
 }
 
@@ -225,12 +259,16 @@ fn every_node_answers_or_is_named() {
     let connections: Vec<_> =
         cluster.hosts.iter().map(|host| Connection::open(&outsider, host, host.ipv4, 7001)).collect();
     let strict = [&IMPACT[..], &["--strict"]].concat();
+    let strict_json = [&IMPACT_AS_JSON[..], &["--strict"]].concat();
     let complete = cluster.eventually(
         "all nodes to answer",
-        || cluster.nodes[replica].ctl_with(&strict, &closed),
+        || cluster.nodes[replica].ctl_with(&strict_json, &closed),
         |output| output.code == 1,
     );
-    assert_prints(&complete, 1, &["Open connections that cannot reconnect: 4"]);
+    let at_host = |number: usize| {
+        format!("{}: 1 from 172.17.0.99 to {}:7001/tcp", name(number), cluster.hosts[number].ipv4)
+    };
+    assert_eq!(denied_connections(&complete.out), [0, 1, 2, 3].map(at_host));
 
     let kubeconfig = cluster.nodes[0].data_dir().with_file_name("viewer").display().to_string();
     let _ =
@@ -242,18 +280,28 @@ fn every_node_answers_or_is_named() {
         run(command.args(["ctl", "--kubeconfig", &kubeconfig]).args(arguments), &closed)
     };
     let viewer = |arguments: &[&str]| viewer_with("plain", arguments);
-    let plan = viewer_with("pretty", &IMPACT).out;
-    assert!(plan.contains("1 client") && !plan.contains("172.17.0.99"), "{plan}");
-    let counts = viewer(&IMPACT);
-    assert_prints(&counts, 1, &[&format!("  {}: 1", name(0))]);
+    for form in ["pretty", "plain"] {
+        let plan = viewer_with(form, &IMPACT).out;
+        assert!(plan.contains("1 client") && !plan.contains("172.17.0.99"), "{plan}");
+    }
+    let counts = viewer(&IMPACT_AS_JSON);
+    assert_eq!(counts.code, 1, "{counts:?}");
+    assert_eq!(connections_in(&counts.out)["nodes"][0], json!({"node": name(0), "count": 1, "examples": []}));
     assert!(!counts.out.contains("172.17.0.99"), "{counts:?}");
     assert!(viewer(&["sever"]).failure().contains("this needs the role operator"));
 
     cluster.pause_process(replica);
     eventually_true("all threads to stop", || cluster.nodes[replica].is_stopped());
-    let silent = format!("  {} did not answer within 3s", name(replica));
-    assert_prints(&cluster.nodes[0].ctl_with(&IMPACT, &closed), 1, &[&silent]);
-    assert_prints(&cluster.nodes[0].ctl_with(&strict, &closed), 2, &[&silent]);
+    let silent = json!([{"node": name(replica), "reason": "did not answer within 3s"}]);
+    assert_eq!(connections_in(&cluster.nodes[0].ctl_with(&IMPACT_AS_JSON, &closed).out)["unknown"], silent);
+    // The name follows the reason, unless the host has a table of its own.
+    let namings =
+        [format!("are not known ({})", name(replica)), format!("\n{} after this change:", name(replica))];
+    for (arguments, code) in [(&IMPACT[..], 1), (&strict[..], 2)] {
+        let plan = cluster.nodes[0].ctl_with(arguments, &closed);
+        assert!(plan.code == code && plan.out.contains("Unknown: the host has not answered"), "{plan:?}");
+        assert!(namings.iter().any(|naming| plan.out.contains(naming.as_str())), "{plan:?}");
+    }
     let plan = viewer_with("pretty", &strict);
     assert!(plan.code == 2 && plan.out.contains("Unknown: the host has not answered"), "{plan:?}");
     cluster.resume(replica);
@@ -270,7 +318,9 @@ fn every_node_answers_or_is_named() {
 fn node_that_cannot_read_conntrack_is_named() {
     let testbed = Testbed::enforcing(ALLOWING);
     let impact = || testbed.node.ctl_with(&[&IMPACT[..], &["--strict"]].concat(), BARE);
-    assert_prints(&impact(), 1, &["Open connections that cannot reconnect: 0"]);
+    let complete = impact();
+    assert_plan(&complete, 1, &["- all other ports anyone nobody"]);
+    assert!(!complete.out.contains("Unknown:") && !complete.out.contains("LOSES ACCESS"), "{complete:?}");
     // A test cannot remove a module from the kernel, so strace gives the node the answer of a kernel without it.
     let mut strace = Command::new("strace")
         .args(["--follow-forks", "--quiet=all", "--output=/dev/null", "--trace=socket"])
@@ -278,12 +328,11 @@ fn node_that_cannot_read_conntrack_is_named() {
         .arg(testbed.node.pid().expect("a running node").to_string())
         .spawn()
         .expect("start strace");
-    let incomplete = eventually("the error", impact, |output| output.code != 1);
-    assert_prints(
-        &incomplete,
-        2,
-        &["  h1 cannot read its connections: Protocol not supported (os error 93)"],
-    );
+    let doubt = "Unknown: the traffic of the host is not known completely, so more clients may lose access";
+    assert_plan(&eventually("the error", impact, |output| output.out.contains(doubt)), 2, &[doubt]);
+    let reason = "cannot read its connections: Protocol not supported (os error 93)";
+    let connections = connections_in(&testbed.node.ctl_with(&IMPACT_AS_JSON, BARE).out);
+    assert_eq!(connections["unknown"], json!([{"node": "h1", "reason": reason}]));
     strace.kill().and_then(|()| strace.wait()).expect("stop strace");
 }
 

@@ -25,9 +25,14 @@ const NO_ANSWER: i32 = 2;
 const WEB: &str = "ingress: [{action: Deny, protocol: TCP, destination: {ports: [8056]}}, {action: Allow}]";
 const FROM_X: &str = "--from 172.17.0.9 --to";
 
-/// Runs a trace at `node`, and calls `send` when `hosts` trace. Returns the exit code, and the output in one line.
+/// Runs a trace at `node`, and calls `send` when `hosts` trace. Returns the exit code, and the output in
+/// one line. Without `-o` in the arguments, that is the wide form, which has the steps of each packet.
 fn trace(node: &Node, hosts: &[&Host], arguments: &str, send: impl FnOnce()) -> (i32, String) {
-    let arguments: Vec<&str> = ["trace", "--live"].into_iter().chain(arguments.split(' ')).collect();
+    let mut arguments: Vec<&str> = ["trace", "--live"].into_iter().chain(arguments.split(' ')).collect();
+    if !arguments.contains(&"-o") {
+        arguments.extend(["-o", "wide"]);
+    }
+
     thread::scope(|scope| {
         let ctl = scope.spawn(|| node.ctl(&arguments));
         eventually_true("the trace to begin", || {

@@ -9,6 +9,8 @@ use appliance_tests::packets;
 use appliance_tests::router::Routed;
 use appliance_tests::testbed::Testbed;
 
+use super::impact::denied_connections;
+
 const PORT: u16 = 7001;
 const PROTECT: &str = "protect --ssh-port 22 --label role=db";
 
@@ -42,7 +44,7 @@ fn narrowed_port_has_its_lost_client_and_only_advice_that_works() {
     let preview = format!("{PROTECT} --dry-run");
 
     piped(node, "allow 7001/tcp --from 172.17.0.3");
-    assert_line(&piped(node, &preview), "Closes for some clients: 7001/tcp", "");
+    assert_line(&piped(node, &preview), "~ 7001/tcp", "anyone 172.17.0.3 172.17.0.9 (connected)");
 
     // No `allow` helps against a `deny`.
     piped(node, "deny 7001/tcp --from 172.17.0.9");
@@ -74,7 +76,7 @@ fn label_and_its_undoing_show_the_plan_in_place_of_warnings() {
     assert_line(&shown, "- 7001/tcp", "anyone nobody fd17::9 (connected)");
 
     piped(node, "allow 7001/tcp --to role=db --wait");
-    assert_line(&piped(node, "label h1 role=app --impact"), "h1: 1 from fd17::9", "7001/tcp");
+    assert_line(&piped(node, "label h1 role=app --impact"), "- 7001/tcp", "nobody fd17::9 (connected)");
 
     let labelled = node.view("label h1 role=app");
     assert_line(&labelled.out, "- 7001/tcp", "anyone nobody fd17::9 (connected)");
@@ -88,13 +90,14 @@ fn clients_lose_access_if_only_their_translation_changes() {
     let Routed { node, r1, p0, p1, .. } = &routed;
     let assert_loses = |command: &str, client: &Host| {
         let line = format!("{command} --impact");
-        assert_line(&piped(node, &line), &format!("h1: 1 from {}", client.ipv4), "7001/tcp");
+        let connections = denied_connections(&piped(node, &format!("{line} --json"))).join("\n");
+        assert_line(&connections, &format!("h1: 1 from {}", client.ipv4), "7001/tcp");
         assert_line(&node.view(&line).success(), "~ ", &format!("{} (connected)", client.ipv4));
     };
 
     let masquerade = "masquerade --on eth1 --out-on eth0";
     piped(node, &format!("{masquerade} --wait"));
-    assert_line(&piped(node, &format!("{masquerade} --remove --impact")), "h1 forwarded: all ports", "");
+    assert_line(&piped(node, &format!("{masquerade} --remove --impact")), "~ forwarded: all ports", "");
     let _outward = connect(p1, p0.ipv4, &listen(p0));
     assert_loses(&format!("{masquerade} --remove"), p1);
 
@@ -104,7 +107,7 @@ fn clients_lose_access_if_only_their_translation_changes() {
 }
 
 #[test]
-fn preview_in_a_pipe_does_not_claim_what_an_open_trial_closes() {
+fn preview_does_not_claim_what_an_open_trial_closes() {
     let testbed = Testbed::new();
     let Testbed { node, h1, .. } = &testbed;
     let _listener = listen(h1);
@@ -113,7 +116,7 @@ fn preview_in_a_pipe_does_not_claim_what_an_open_trial_closes() {
     piped(node, "deny 7001/tcp --from 172.17.0.9 --confirm 1h --detach --at-console");
 
     let preview = piped(node, &format!("{PROTECT} --label rack=1 --dry-run"));
-    assert!(preview.contains("7001/tcp") && !preview.contains("Closes for some clients"), "{preview}");
+    assert!(preview.contains("opens and closes nothing") && !preview.contains("7001/tcp"), "{preview}");
 }
 
 #[test]

@@ -119,7 +119,7 @@ fn confirmation_is_tested_again() {
     let trace = |options: &[&str]| {
         testbed.node.ctl(&[&["trace", "--from", "172.17.0.9", "--to", "h1:443"], options].concat())
     };
-    assert!(trace(&[]).success().contains("ask with --trial"));
+    assert!(trace(&[]).success().contains("Add --trial for what the hosts do now"));
     assert_eq!(trace(&["--trial"]).code, 1);
 
     let refused = testbed.node.ctl(&["trial", "confirm", "--at-console"]).failure();

@@ -258,7 +258,7 @@ fn named_clients_late_packets_and_strangers_keep_the_change() {
     assert_eq!(kept.code, 0, "{kept:?}");
     assert_eq!(kept.err.matches("Stopped working").count(), 1, "{kept:?}");
     let drops = ctl(node, "drops --port 8056").success();
-    assert!(drops.contains("172.17.0.9") && !drops.contains("it worked"), "{drops}");
+    assert!(drops.contains("172.17.0.9") && !drops.contains("worked until"), "{drops}");
 }
 
 #[test]

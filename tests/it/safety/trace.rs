@@ -12,10 +12,10 @@ const ALLOWED: i32 = 0;
 const DENIED: i32 = 1;
 const NO_ANSWER: i32 = 2;
 
-/// Asks about a connection from x to h1. Returns the exit code and the output.
+/// Asks about a connection from x to h1. Returns the exit code and the wide output.
 fn trace(testbed: &Testbed, to: &str, more: &[&str]) -> (i32, String) {
     let from = testbed.x.ipv4.to_string();
-    let output = testbed.node.ctl(&[&["trace", "--from", &from, "--to", to], more].concat());
+    let output = testbed.node.ctl(&[&["trace", "--from", &from, "--to", to, "-o", "wide"], more].concat());
     (output.code, output.out + &output.err)
 }
 
@@ -136,7 +136,7 @@ fn both_hosts_decide_about_a_connection_between_them() {
     let (client, server) = (&cluster.hosts[1], &cluster.hosts[0]);
     // The hosts report their addresses some seconds after the endpoints exist.
     let to = |port: u16| format!("h1:{port}/tcp");
-    let trace = |port: u16| cluster.ctl(1, &["trace", "--from", "h2", "--to", &to(port)]);
+    let trace = |port: u16| cluster.ctl(1, &["trace", "--from", "h2", "--to", &to(port), "-o", "wide"]);
     let reaches = |port: u16| packets::tcp(&client.namespace, IpAddr::V4(server.ipv4), port);
     let _ = cluster.eventually("the client to be allowed", || reaches(8055), |found| *found);
     let allowed = cluster.eventually("the addresses", || trace(8055), |found| found.code == ALLOWED);

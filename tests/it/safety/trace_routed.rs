@@ -15,14 +15,14 @@ const OTHER_TABLE: &str = "nft 'table ip other {
 fn trace_agrees_with_packets_on_a_router() {
     let routed = Routed::new();
     let trace = |to: &str| {
-        let line = format!("trace --from {} --to {to}", routed.p0.ipv4);
+        let line = format!("trace --from {} --to {to} -o wide", routed.p0.ipv4);
         routed.node.ctl(&line.split(' ').collect::<Vec<_>>())
     };
     let check = |to: &str, code: i32, expected: &str| {
         eventually(to, || trace(to), |printed| printed.code == code && printed.out.contains(expected)).out
     };
     let reaches_router = |port| packets::tcp(&routed.p0.namespace, routed.r1.ipv4.into(), port);
-    check("172.17.0.1:8056/tcp", 0, "not policed");
+    check("172.17.0.1:8056/tcp", 0, "no protected host is on the way");
     assert!(reaches_router(8056));
 
     // The endpoints have no `expectedIPs`, so the trace uses the addresses that the host reports.

@@ -101,7 +101,7 @@ fn old_connection_confirms() {
     let refused = hosts.cluster.nodes[0].ctl_in_session(&to_itself, &["trial", "confirm"]).failure();
     assert!(refused.contains("comes from the host itself"), "{refused}");
     let kept = hosts.cluster.nodes[0].ctl_in_session(&log_in(), &["trial", "confirm"]).success();
-    assert!(kept.starts_with("Kept as revision "), "{kept}");
+    assert!(kept.starts_with("Kept as change "), "{kept}");
     hosts.wait_open([false; 3]);
 }
 

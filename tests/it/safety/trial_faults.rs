@@ -136,9 +136,12 @@ impl Race {
             let delayed = scope.spawn(|| self.end_at(second));
             let rules = || cluster.hosts[Race::LEADER].namespace.shell("nft list table inet cut");
             eventually("the proposal", rules, |rules| !rules.contains("packets 0 "));
-            let committed = self.end_at(first);
+
+            // A confirmation waits for the report of each host, which the blocked connection holds back.
+            let committed = scope.spawn(move || self.end_at(first));
+            self.hosts.wait_phase(&self.trial, if first == Race::CONFIRMS { "Confirmed" } else { "Expired" });
             cluster.restore_port(Race::LEADER);
-            [committed, delayed.join().expect("ctl has run")]
+            [committed, delayed].map(|command| command.join().expect("ctl has run"))
         })
     }
 

@@ -114,7 +114,7 @@ fn operator_keeps_or_ends_the_change() {
     );
     hosts.wait_open([true; 3]);
     let (code, printed) = ask_operator(&hosts).answer("y");
-    assert!(code == Some(0) && printed.contains("Kept as revision "), "{code:?} {printed}");
+    assert!(code == Some(0) && printed.contains("Kept as change "), "{code:?} {printed}");
     hosts.wait_open([false; 3]);
 }
 
@@ -128,7 +128,7 @@ fn probes_of_the_operator_decide() {
     assert!(ended.code == 3 && ended.err.contains("no TCP connection to 172.17.0.4:8055"), "{ended:?}");
     hosts.wait_open([true; 3]);
     let kept = apply(OPEN);
-    assert!(kept.code == 0 && kept.out.contains("Kept as revision "), "{kept:?}");
+    assert!(kept.code == 0 && kept.out.contains("Kept as change "), "{kept:?}");
     hosts.wait_open([false; 3]);
 }
 
@@ -142,7 +142,7 @@ fn node_reconnects() {
     assert!(probed.code == 3 && probed.err.contains("a node that did not answer"), "{probed:?}");
     let arguments = ["apply", "-f", "-", "--confirm", "1h", "--detach"];
     let started = hosts.cluster.nodes[0].ctl_with(&arguments, TRIED).success();
-    assert!(started.contains("in force on 2 of 3 nodes; h3 did not answer"), "{started}");
+    assert!(started.contains("active on 2 of 3 hosts; h3 did not answer"), "{started}");
     hosts.wait_open([false, false, true]);
     hosts.cluster.network.heal();
     hosts.wait_open([false; 3]);
@@ -161,7 +161,7 @@ fn node_never_heard_the_confirm() {
     hosts.wait_open([false, false, true]);
     let status = || hosts.cluster.ctl(0, &["cluster", "status"]).out;
     let names_it =
-        |printed: &String| printed.split_once("What to do").is_some_and(|(_, advice)| advice.contains("h3"));
+        |printed: &String| printed.split_once("WHAT TO DO").is_some_and(|(_, advice)| advice.contains("h3"));
     let _ = hosts.cluster.eventually("the status to name the node", status, names_it);
     hosts.cluster.network.heal();
     hosts.wait_open([false; 3]);
@@ -199,7 +199,7 @@ fn minority_cut() {
     hosts.skip_trial(&trial);
     hosts.wait_open([true; 3]);
     let trace = hosts.cluster.ctl(2, &["trace", "--from", "192.0.2.1", "--to", "h1:80"]).success();
-    assert!(trace.contains("Note: h3 cannot reach a leader, so its policy may be old"), "{trace}");
+    assert!(trace.contains("Note: h3 cannot reach a leader, so its rules may be old"), "{trace}");
 }
 
 #[test]
@@ -241,7 +241,7 @@ fn daemon_restarts() {
     hosts.wait_open([false, false, true]);
     hosts.cluster.wait_healthy();
     let status = || hosts.cluster.ctl(0, &["trial", "status"]).out;
-    let expected = "in force on 2 of 3 nodes; h3 did not begin it";
+    let expected = "active on 2 of 3 hosts; h3 did not begin it";
     let _ = hosts
         .cluster
         .eventually("the report of the new process", status, |printed| printed.contains(expected));
@@ -252,7 +252,7 @@ fn daemon_restarts() {
         "{refused}"
     );
     let aborted = hosts.cluster.ctl(2, &["trial", "abort", &trial]).success();
-    assert!(aborted.starts_with(&format!("Trial {trial} has ended. Revision ")), "{aborted}");
+    assert_eq!(aborted, format!("Reverted trial {trial}.\n"));
     hosts.wait_open([true; 3]);
 }
 
@@ -269,7 +269,7 @@ fn leader_dies() {
     let _ = hosts.cluster.eventually("the status to name the dead node", status, |out| out.contains(&silent));
     let confirm = || hosts.cluster.ctl(others[1], &["trial", "confirm", &trial, "--at-console", "--force"]);
     let kept = hosts.cluster.eventually("the confirmation", confirm, |printed| printed.code == 0);
-    assert!(kept.out.starts_with("Kept as revision "), "{kept:?}");
+    assert!(kept.out.starts_with("Kept as change "), "{kept:?}");
     hosts.cluster.nodes[leader].spawn();
     hosts.cluster.wait_healthy();
     hosts.wait_open([false; 3]);
@@ -301,7 +301,7 @@ fn other_object_written_and_second_trial() {
     let _ = hosts.cluster.ctl(1, &["trial", "abort"]).success();
     let _ = write(1, TRIED, &["--confirm", "1h", "--detach"]).success();
     let kept = hosts.cluster.ctl(1, &["trial", "confirm", "--at-console"]).success();
-    assert!(kept.starts_with("Kept as revision "), "{kept}");
+    assert!(kept.starts_with("Kept as change "), "{kept}");
     hosts.wait_open([true; 3]);
     let _ = hosts.cluster.ctl(0, &["delete", "gnp", "other"]).success();
     hosts.wait_open([false; 3]);
@@ -336,7 +336,7 @@ fn kernel_refuses_the_trial() {
     hosts.cluster.wait_healthy();
     hosts.cluster.nodes[2].wait_enforced();
     let probed = apply_with_probe(&hosts, &hosts.outsider, CLOSED);
-    assert!(probed.code == 3 && probed.out.contains("on 2 of 3 nodes; h3 refused it"), "{probed:?}");
+    assert!(probed.code == 3 && probed.out.contains("on 2 of 3 hosts; h3 refused it"), "{probed:?}");
     let _ = hosts.cluster.nodes[0]
         .ctl_with(&["apply", "-f", "-", "--confirm", "1h", "--detach"], TRIED)
         .success();
@@ -352,7 +352,7 @@ spec: {chainInsertMode: Append}
 ";
     let arguments = ["apply", "-f", "-", "--confirm", "1h", "--detach"];
     let refused = hosts.cluster.nodes[0].ctl_with(&arguments, settings).failure();
-    assert!(refused.contains("in force on 0 of 3 nodes; h1 refused it: "), "{refused}");
+    assert!(refused.contains("active on 0 of 3 hosts; h1 refused it: "), "{refused}");
     assert!(refused.contains("the trial was ended, and nothing was changed"), "{refused}");
     hosts.wait_open([true; 3]);
 }
@@ -383,7 +383,7 @@ fn node_joins() {
     let _listeners = Listeners::new(&hosts.cluster.hosts[number].namespace, &[CLOSED]);
     hosts.cluster.join(number, 0);
     let status = || hosts.cluster.ctl(number, &["trial", "status"]).out;
-    let expected = format!("in force on 3 of 4 nodes; {} did not begin it", name(number));
+    let expected = format!("active on 3 of 4 hosts; {} did not begin it", name(number));
     let _ =
         hosts.cluster.eventually("the report of the new host", status, |printed| printed.contains(&expected));
     let refused = hosts.cluster.ctl(number, &["trial", "confirm", &trial, "--at-console"]).failure();

@@ -26,8 +26,9 @@ fn large_change_is_searched_counted_and_listed_completely() {
         assert_eq!(terminal.run(&line).words(0).matches("/tcp --to h1").count(), 151, "{line}");
     }
 
-    // A script finds the change too, and gets its commands in the released form.
-    assert_has(&ctl(&bed.node, "history --commands --search invoices").success(), &["# and 51 more"]);
+    // A script finds the change too, and gets all its commands.
+    let piped = ctl(&bed.node, "history --commands --search invoices").success();
+    assert_eq!(piped.matches("/tcp --to h1").count(), 151, "{piped}");
 }
 
 #[test]
@@ -69,7 +70,7 @@ fn blocks_of_people_and_of_programs_are_listed_together() {
 
     let changes_in_pipe =
         |word: &str| ctl(&bed.node, &format!("history {word} -o name")).success().lines().count();
-    assert_eq!(["bans", "blocks"].map(changes_in_pipe), [2, 5]);
+    assert_eq!(["bans", "blocks"].map(changes_in_pipe), [5, 5]);
 }
 
 #[test]

@@ -51,7 +51,7 @@ fn history_selects_by_host_by_text_and_by_number() {
     );
 
     assert_has(&terminal.run("appliance history 5432").words(1), &["appliance history --search 5432"]);
-    assert_has(&terminal.run("appliance history h7").words(1), &["no host has the name h7"]);
+    assert_has(&terminal.run("appliance history h7").words(1), &["no host and no kind has the name h7"]);
 }
 
 #[test]
@@ -102,9 +102,12 @@ fn drops_select_ping_of_both_ip_versions() {
 
     assert!(!packets::ping(&bed.x.namespace, bed.h1.ipv6.into()));
 
-    let drops = || ctl(&bed.node, "drops --port ping").success();
+    let drops = || {
+        let table = ctl(&bed.node, "drops --port ping").success();
+        Vec::from_iter(table.split_whitespace()).join(" ")
+    };
     let drops = eventually("both pings", drops, |text| {
-        text.contains("icmp type 8") && text.contains("icmpv6 type 128")
+        text.contains("172.17.0.9 h1 ping") && text.contains("fd17::9 h1 ping")
     });
     assert!(!drops.contains("8055"), "{drops}");
 }

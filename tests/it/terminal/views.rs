@@ -1,4 +1,4 @@
-//! The two forms of output, the colours, the remarks of a live node, and what `drops` leaves out.
+//! The two styles of output, the colours, the remarks of a live node, and what `drops` leaves out.
 
 use std::net::{IpAddr, UdpSocket};
 
@@ -7,6 +7,7 @@ use appliance_tests::netns::Host;
 use appliance_tests::node::Node;
 use appliance_tests::packets;
 use appliance_tests::testbed::Testbed;
+use serde_json::Value;
 
 use super::Terminal;
 use super::screen::SAVE_CURSOR;
@@ -23,13 +24,20 @@ const RULES: [&str; 7] = [
     "allow any --forward --on wg0 --out-on eth0",
 ];
 
+fn json(node: &Node, line: &str) -> Value {
+    serde_json::from_str(&ctl(node, &format!("{line} --json")).success()).expect("JSON")
+}
+
+fn new_token(node: &Node) -> String {
+    json(node, "token create")["token"].as_str().expect("a token").to_owned()
+}
+
 #[test]
 fn join_shows_the_rules_of_the_host_and_asks() {
     let bed = Testbed::with(&["--advertise-address", "172.17.0.2"]);
     let other = Node::start_with(&bed.h2, "h2", &["--advertise-address", "172.17.0.3"]);
     change(&bed.node, "protect --yes --ssh-port 22 --ssh-from 172.17.0.3");
-    let printed = ctl(&other, "token create").success();
-    let join = format!("appliance join 172.17.0.3 {}", printed.split_whitespace().last().expect("a token"));
+    let join = format!("appliance join 172.17.0.3 {}", new_token(&other));
 
     for (answer, code) in [("no\n", 1), ("yes\n", 0)] {
         let shown = Terminal::new(&bed.h1, &bed.node).answer(&join, &[("Type yes:", answer)]);
@@ -40,13 +48,12 @@ fn join_shows_the_rules_of_the_host_and_asks() {
 }
 
 #[test]
-fn refused_join_names_its_remedy_without_ctl_only_for_people() {
+fn refused_join_names_its_remedy_on_a_terminal_and_in_json() {
     let bed = Testbed::with(&["--advertise-address", "172.17.0.2"]);
     let namesake = Node::start_with(&bed.h2, "h1", &["--advertise-address", "172.17.0.3"]);
-    let printed = ctl(&namesake, "token create").success();
-    let token = printed.split_whitespace().last().expect("a token");
+    let token = new_token(&namesake);
 
-    for (token, remedy) in [(token, "member replace h1 --with"), ("at1.wrong", "token create")] {
+    for (token, remedy) in [(token.as_str(), "member replace h1 --with"), ("at1.wrong", "token create")] {
         let join = format!("join 172.17.0.3 --token {token} --yes");
         let shown = Terminal::new(&bed.h1, &bed.node).run(&format!("appliance {join}"));
 
@@ -56,7 +63,7 @@ fn refused_join_names_its_remedy_without_ctl_only_for_people() {
 }
 
 #[test]
-fn refused_file_names_its_remedy_without_ctl_only_for_people() {
+fn refused_file_names_its_remedy_on_a_terminal_and_in_json() {
     let bed = Testbed::new();
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("input");
@@ -176,15 +183,19 @@ fn form_and_colour_can_be_chosen() {
     let bed = Testbed::new();
     change(&bed.node, "protect --yes --ssh-port 22");
     let terminal = || Terminal::new(&bed.h1, &bed.node);
-    let is_view = |terminal: Terminal<'_>, line: &str| terminal.run(line).words(0).contains("OPEN TO");
+    let is_pretty = |terminal: Terminal<'_>, line: &str| {
+        let words = terminal.run(line).words(0);
+        assert_has(&words, &["h1 is protected", "22/tcp", "OPEN TO"]);
+        words.contains("● h1")
+    };
 
-    assert!(is_view(terminal(), "appliance status"));
-    assert!(!is_view(terminal(), "appliance status | cat"));
-    assert!(!is_view(terminal(), "appliance status -o plain"));
-    assert!(!is_view(terminal().with("APPLIANCE_OUTPUT", "plain"), "appliance status"));
-    assert!(is_view(terminal(), "appliance status -o pretty | cat"));
-    assert!(is_view(terminal().with("APPLIANCE_OUTPUT", "pretty"), "appliance status | cat"));
-    assert!(is_view(terminal().with("APPLIANCE_OUTPUT", "plain"), "appliance status -o pretty"));
+    assert!(is_pretty(terminal(), "appliance status"));
+    assert!(!is_pretty(terminal(), "appliance status | cat"));
+    assert!(!is_pretty(terminal(), "appliance status -o plain"));
+    assert!(!is_pretty(terminal().with("APPLIANCE_OUTPUT", "plain"), "appliance status"));
+    assert!(is_pretty(terminal(), "appliance status -o pretty | cat"));
+    assert!(is_pretty(terminal().with("APPLIANCE_OUTPUT", "pretty"), "appliance status | cat"));
+    assert!(is_pretty(terminal().with("APPLIANCE_OUTPUT", "plain"), "appliance status -o pretty"));
     assert_has(
         &terminal().with("APPLIANCE_OUTPUT", "nice").run("appliance status").words(0),
         &["set it to pretty or plain"],
@@ -260,11 +271,11 @@ fn broadcasts_hide_no_denied_client_and_are_not_logged() {
     let terminal = Terminal::new(&bed.h1, &bed.node);
 
     send_broadcasts(&bed.h2);
-    eventually(
-        "the broadcasts",
-        || ctl(&bed.node, "drops --limit 100").out,
-        |text| text.matches("137/udp").count() > 30,
-    );
+    let broadcasts = || {
+        let drops = json(&bed.node, "drops --limit 100");
+        drops["flows"].as_array().into_iter().flatten().filter(|flow| flow["port"] == 137).count()
+    };
+    eventually("the broadcasts", broadcasts, |count| *count > 30);
     assert!(!packets::tcp(&bed.x.namespace, IpAddr::V4(bed.h1.ipv4), 8055));
 
     let view = eventually(
@@ -281,8 +292,8 @@ fn broadcasts_hide_no_denied_client_and_are_not_logged() {
     assert_has(&terminal.run("appliance drops --port 5353").words(0), &["224.0.0.1 5353/udp"]);
 
     let piped = ctl(&bed.node, "drops").success();
-    assert!(piped.lines().nth(1).is_some_and(|first| first.starts_with("172.17.0.9 ")), "{piped}");
-    assert!(!piped.contains("allow 137"), "{piped}");
+    assert_has(&piped, &["WHY 172.17.0.9 h1 8055/tcp", "broadcasts (--all shows them)"]);
+    assert!(!piped.contains("137/udp"), "{piped}");
 
     assert_has(&bed.node.logged("port=8055"), &["denied"]);
     assert!(!bed.node.log().contains("port=137") && !bed.node.log().contains("port=5353"));

@@ -88,8 +88,9 @@ fn flows_name_the_rule_of_a_live_trace_as_it_was_then() {
 
     bed.node.apply(&policy("first", &format!("order: 1, {}", rules("Deny", "Allow"))));
     assert_eq!([8055, 8056].map(|port| agrees(&bed, port)[1].clone()), ["first", "first"]);
-    shows(&bed.node, "flows --port 8055", &["h1 default/web rule 1", "h1 default/first rule 1 (it worked"]);
-    shows(&bed.node, "drops --port 8056", &["h1 default/web rule 2"]);
+    let decisions = ["allowed: policy web, rule 1", "denied: policy first, rule 1 (worked until"];
+    shows(&bed.node, "flows --port 8055", &decisions);
+    shows(&bed.node, "drops --port 8056", &["policy web, rule 2"]);
 
     let tried = policy("tried", &format!("order: 0, {}", rules("Allow", "Deny")));
     let _ = bed.node.ctl_with(&["apply", "-f", "-", "--confirm", "5m", "--detach"], &tried).success();
@@ -102,19 +103,15 @@ fn printed_command_admits_a_denied_flow() {
     let bed = protected();
     bed.node.apply(&object("GlobalNetworkSet", "name: office", "nets: [172.17.0.8/30]"));
     assert!(!bed.reaches(443) && !bed.reaches6(443));
-    shows(
-        &bed.node,
-        "drops",
-        &["office (172.17.0.9) h1 443/tcp (https) deny", "end of tier default", "were sampled"],
-    );
-    assert_has(&ctl(&bed.node, "drops --port 80").success(), &["No such flow"]);
+    shows(&bed.node, "drops", &["172.17.0.9 (office) h1 443/tcp", "fd17::9 h1 443/tcp", "no rule allows it"]);
+    shows(&bed.node, "drops -o wide", &["443/tcp https"]);
+    assert_has(&ctl(&bed.node, "drops --port 80").success(), &["No such denied connection"]);
     assert_has(&ctl(&bed.node, "drops h7").failure(), &["h7"]);
     let admit = |filter: &str| {
         let flows = || json(&bed.node, &format!("drops {filter}"))["flows"].clone();
         for flow in
             eventually("a denied flow", flows, |flows| flows[0].is_object()).as_array().expect("flows")
         {
-            assert!(flow["advice"].is_null(), "a 0.5.0 client cannot read this flow: {flow}");
             change(&bed.node, &flow["remedy"].as_str().expect("a command")["appliance ".len()..]);
         }
     };
@@ -122,9 +119,9 @@ fn printed_command_admits_a_denied_flow() {
     assert!(bed.reaches(443) && bed.reaches6(443) && !bed.h2_reaches(443));
     assert!(
         !shows(&bed.node, "drops --address 172.17.0.9 --port 443/tcp", &["(allowed now)"])
-            .contains("To admit")
+            .contains("To allow")
     );
-    assert_has(&ctl(&bed.node, "drops --port 443/udp").success(), &["No such flow"]);
+    assert_has(&ctl(&bed.node, "drops --port 443/udp").success(), &["No such denied connection"]);
 
     change(&bed.node, "block 172.17.0.9");
     assert!(!bed.reaches(443));
@@ -168,11 +165,12 @@ fn totals_are_exact_across_changes_and_a_scan_is_one_line() {
     let mut ports = 100..;
     eventually_true("the scan", || {
         send(&bed.h2, bed.h1.ipv4, ports.by_ref().take(10));
-        ctl(&bed.node, "drops").out.contains("Scans: ")
+        ctl(&bed.node, "drops").out.contains("1 scanner")
     });
-    let text = shows(&bed.node, "drops", &["172.17.0.9 h1 9000/udp deny"]);
+    let text = shows(&bed.node, "drops", &["172.17.0.9 h1 9000/udp", "COUNT has a sample of"]);
     assert!(!text.contains("172.17.0.3 h1"), "{text}");
-    shows(&bed.node, "drops --scans", &["172.17.0.3 h1 100/udp deny"]);
+    // The row has the first port, or a range that begins with it.
+    shows(&bed.node, "drops --scans", &["172.17.0.3 h1 100"]);
 }
 
 #[test]

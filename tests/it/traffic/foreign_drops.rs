@@ -243,7 +243,7 @@ fn bans_scans_isolation_and_partial_drops_are_listed_but_no_problem() {
         harmless();
         ctl(&bed.node, "drops --scans").out
     };
-    let expected = ["fail2ban drops", "Docker drops", "8057/tcp", "9000/udp", "8060/tcp"];
+    let expected = ["fail2ban drops", "Docker drops", "8057/tcp", "9000-9011/udp", "8060/tcp"];
     eventually("the flows", listed, |text| expected.iter().all(|part| text.contains(part)));
 
     // This client begins last, so the others have had the time to become a problem.

@@ -17,8 +17,8 @@ fn advice_for_a_forwarded_flow_admits_it() {
     for (from, to) in pairs {
         assert!(!packets::tcp(&p0.namespace, to, 8055));
         let advice = format!("allow 8055/tcp --forward --from {from} --to {to} --at h1");
-        shows(node, "drops", &["protected host", &advice]);
-        shows(node, &format!("trace --from {from} --to {to}/esp"), &["Deny at", "from eth0 to eth1"]);
+        shows(node, "drops", &["no rule allows forwarding it (at h1)", &advice]);
+        shows(node, &format!("trace --from {from} --to {to}/esp -o wide"), &["Deny at", "from eth0 to eth1"]);
         change(node, &format!("{advice} --wait"));
         assert!(packets::tcp(&p0.namespace, to, 8055));
     }
@@ -91,8 +91,8 @@ fn protocol_without_ports_has_its_name() {
         .expect("a socket")
         .send_to(b"advertisement", &to.into())
         .expect("a sent packet");
-    shows(node, "drops --port vrrp", &["protocol 112 (vrrp)", "allow vrrp --from 172.17.0.2 --to h1"]);
-    shows(node, "drops --port proto/50", &["No such flow"]);
+    shows(node, "drops --port vrrp", &["h1 (172.17.0.1) vrrp", "allow vrrp --from 172.17.0.2 --to h1"]);
+    shows(node, "drops --port proto/50", &["No such denied connection"]);
 }
 
 #[test]

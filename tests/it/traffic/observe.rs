@@ -21,7 +21,9 @@ fn observed_host_is_closed_to_all_but_what_it_has_answered() {
         .check("observed", "h2 → h1:8055 ✔, h2 → h1:53/udp ✔, h2 → h1/6:8056 ✔, x → h1:8057 ✔");
     send(&bed.x, bed.h1.ipv4, 100..115);
     send(&bed.h2, bed.h1.ipv4, [9_000]);
-    shows(&bed.node, "drops", &["172.17.0.3 h1 8055/tcp would deny", "9000/udp would deny"]);
+    let why = "would be denied: no rule allows it";
+    let drops = shows(&bed.node, "drops", &["172.17.0.3 h1 8055/tcp", "172.17.0.3 h1 9000/udp", why]);
+    assert_eq!(drops.matches(why).count(), drops.matches("no rule allows it").count(), "{drops}");
 
     bed.node.stop();
     bed.node.run();
@@ -50,7 +52,7 @@ fn observed_host_is_closed_to_all_but_what_it_has_answered() {
 
     change(&bed.node, "block 172.17.0.3 --by fail2ban --for 1h");
     let commands = ctl(&bed.node, "suggest --to role=db --commands").success();
-    assert_has(&commands, &["no rule for the blocked or banned clients 172.17.0.3"]);
+    assert_has(&commands, &["no rule for the blocked clients 172.17.0.3"]);
     assert!(!commands.contains("--from 172.17.0.3"), "{commands}");
 }
 
@@ -71,7 +73,7 @@ fn staged_policy_shows_what_it_would_deny() {
     let spec = "order: 1, ingress: [{action: Deny, protocol: TCP, destination: {ports: [8055]}}]";
     bed.node.apply(&object("StagedGlobalNetworkPolicy", "name: next", spec));
     assert!(bed.reaches(8055) && bed.reaches(8056));
-    let text = shows(&bed.node, "drops", &["8055/tcp would deny", "next rule 1"]);
+    let text = shows(&bed.node, "drops", &["h1 8055/tcp", "would be denied: policy next, rule 1"]);
     assert!(!text.contains("8056"), "{text}");
 }
 
@@ -79,7 +81,7 @@ fn staged_policy_shows_what_it_would_deny() {
 fn unused_lists_the_rules_without_a_match() {
     let bed = protected();
     change(&bed.node, "allow 8055/tcp,8056/tcp");
-    assert!(!ctl(&bed.node, "unused").success().contains("allow-8056"));
+    assert!(!ctl(&bed.node, "unused").success().contains("8056/tcp"));
     let unused = || {
         let before_match = Instant::now();
         assert!(bed.reaches(8055));
@@ -88,8 +90,8 @@ fn unused_lists_the_rules_without_a_match() {
         // After a pause of the machine, the match is really too old. The node keeps its time in whole seconds.
         if before_match.elapsed() < Duration::from_secs(3) { text } else { String::new() }
     };
-    let text = eventually("the unused rule", unused, |text| text.contains("allow-8056"));
-    assert!(!text.contains("allow-8055"), "{text}");
+    let text = eventually("the unused rule", unused, |text| text.contains("allow 8056/tcp"));
+    assert!(!text.contains("8055/tcp"), "{text}");
 }
 
 #[test]
@@ -108,5 +110,5 @@ fn rule_that_a_host_does_not_enforce_yet_is_not_called_unused() {
     assert_has(&behind.err, &["does not enforce revision"]);
 
     fs::remove_file(&paused).expect("no file");
-    shows(&bed.node, "unused", &["No rule was watched for 30d without a match."]);
+    shows(&bed.node, "unused", &["No rule was watched for 30 d without a match."]);
 }

@@ -25,7 +25,7 @@ fn drops_go_to_the_log_and_to_the_metrics() {
     bed.node.apply(&object("GlobalNetworkPolicy", "name: quiet", "ingress: [{action: Deny, protocol: UDP}]"));
     send(&bed.x, bed.h1.ipv4, 9_000..9_010);
     assert_has(&bed.node.logged("port=9000"), &["denied", "source=172.17.0.9", "default/quiet rule 1"]);
-    shows(&bed.node, "drops", &["9009/udp deny"]);
+    shows(&bed.node, "drops", &["9000-9009/udp", "policy quiet, rule 1"]);
     assert!(bed.node.log().matches("source=172.17.0.9").count() <= 4);
     let name = r#"appliance_policy_packets_total{policy="default/quiet",verdict="deny"}"#;
     eventually(

@@ -40,12 +40,14 @@ pub struct Step {
 }
 
 impl Step {
-    /// Whether the command runs in a terminal. With `ctl`, a command prints the text for scripts, which the hidden set-up
-    /// can parse and the pages on scripts show.
+    /// Whether the command runs in a terminal. One that begins with `appliance ctl` writes into a pipe, as
+    /// in a script.
     pub fn has_terminal(&self) -> bool {
         let starts = |start: &str| self.command.starts_with(start);
 
-        (starts("appliance ") || starts("ssh -t ")) && !starts("appliance ") && !self.command.ends_with('&')
+        (starts("appliance ") || starts("ssh -t "))
+            && !starts("appliance ctl ")
+            && !self.command.ends_with('&')
     }
 }
 

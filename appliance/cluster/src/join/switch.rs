@@ -96,9 +96,6 @@ impl JoinSettings {
             | Err(JoinError::Request(RequestError::OtherAuthority { .. } | RequestError::Untrusted { .. })) => {
                 Ok(None)
             }
-            Err(JoinError::Request(RequestError::Refused { .. })) => {
-                Err(format!("the member at {} is too old to show its rules before a join", request.address))
-            }
             Err(error) => Err(error.to_string()),
         }
     }

@@ -48,7 +48,7 @@ type Issued = (Secret, String, OffsetDateTime);
 /// Converts a record to its form in the API, which omits the hash.
 pub(crate) fn info(credential: CredentialRecord) -> CredentialInfo {
     let CredentialRecord { id, hash, user, role, created, expires, created_by, .. } = credential;
-    let kind = Some(if hash.is_empty() { CredentialKind::Certificate } else { CredentialKind::Token });
+    let kind = if hash.is_empty() { CredentialKind::Certificate } else { CredentialKind::Token };
     CredentialInfo { id, kind, user, role, created: rfc3339(created), expires: rfc3339(expires), created_by }
 }
 

@@ -63,13 +63,10 @@ mod tests {
     use crate::harness::Harness;
 
     /// Writes the record of a member that supports a level.
-    async fn member(api: &Harness, protocol: u32, level: u32) {
+    async fn member(api: &Harness, level: u32) {
         let id = MemberId(7);
-        let record = MemberRecord {
-            protocol,
-            feature_level: level,
-            ..MemberRecord::new(id, "n7", OffsetDateTime::UNIX_EPOCH)
-        };
+        let record =
+            MemberRecord { feature_level: level, ..MemberRecord::new(id, "n7", OffsetDateTime::UNIX_EPOCH) };
         let put = record_store::put(records::member_key(id), &record).expect("encodes");
         let author = author::node("n1", "test");
         api.cluster.records.txn(author, Vec::new(), vec![put]).await.expect("written");
@@ -82,19 +79,32 @@ mod tests {
     #[tokio::test]
     async fn level_rises_when_all_members_support_it() {
         let api = Harness::start().await;
-        // A newer version wrote the field, and a version without feature levels kept it.
-        member(&api, 1, supported()).await;
+        member(&api, supported() - 1).await;
         follow_members(&api.cluster).await.expect("updated");
-        assert_eq!(level(&api), 0);
-        member(&api, 2, supported()).await;
+        assert_eq!(level(&api), supported() - 1);
+        member(&api, supported()).await;
         follow_members(&api.cluster).await.expect("updated");
         assert_eq!(level(&api), supported());
     }
 
     #[tokio::test]
+    async fn nothing_can_be_changed_while_a_member_is_below_the_floor() {
+        let api = Harness::start().await;
+        let tier = json!({"metadata": {"name": "t"}, "spec": {"order": 1}});
+
+        member(&api, feature_level::FLOOR - 1).await;
+        for refused in [api.post("tiers", tier.clone()).await, api.post("/cluster/tokens", json!({})).await] {
+            assert!(refused.summary().contains("these members are too old: n7"), "{}", refused.summary());
+        }
+
+        member(&api, feature_level::FLOOR).await;
+        assert_eq!(api.post("tiers", tier).await.code, 201);
+    }
+
+    #[tokio::test]
     async fn operator_raises_the_level_although_a_member_does_not_answer() {
         let api = Harness::start().await;
-        member(&api, 1, 0).await;
+        member(&api, 0).await;
         let status = api.send("GET", "/cluster/status", &[], "").await.value();
         assert_eq!(status["featureLevel"], 0);
         let raised = api.send("POST", "/cluster/feature-level", &[], json!({}).to_string()).await;

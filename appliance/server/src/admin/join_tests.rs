@@ -57,7 +57,7 @@ fn members(api: &Harness) -> Vec<(String, String)> {
 }
 
 #[tokio::test]
-async fn join_adds_a_learner_and_can_be_repeated() {
+async fn join_adds_a_member_and_can_be_repeated() {
     let api = Harness::start().await;
     let token = token(&api, json!({"uses": 1})).await;
     let host = Host::new("n2", "00000000000000ff");
@@ -69,8 +69,7 @@ async fn join_adds_a_learner_and_can_be_repeated() {
     let certificate = Certificate::from_pem(answer["certificate"].as_str().expect("PEM")).expect("readable");
     assert_eq!(certificate.uris.len(), 1);
     assert!(certificate.uris[0].ends_with("/00000000000000ff"), "{:?}", certificate.uris);
-    // The status is published a moment after the response.
-    api.raft.wait_status(|status| status.learners.contains(&0xff)).await.expect("raft runs");
+
     assert_eq!(members(&api), [("00000000000000ff".to_owned(), "n2".to_owned())]);
 
     // If the response was lost, the same request gets the same response, although the token is used up.

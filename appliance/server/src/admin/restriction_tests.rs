@@ -98,13 +98,17 @@ async fn name_with_endpoints_needs_a_token_that_names_it() {
 }
 
 #[tokio::test]
-async fn cluster_with_older_members_has_no_restricted_tokens() {
+async fn host_below_the_floor_cannot_join() {
     let api = Harness::start().await;
     let mut old = Host::new("old", OTHER).request(&token(&api, json!({})).await);
-    old["featureLevel"] = 6.into();
-    assert_eq!(api.anonymous().post("/cluster/join", old).await.code, 200);
-    let reply = api.post("/cluster/tokens", json!({"restricted": true})).await;
-    assert_refused(&reply, 409, "old (version");
+    old["featureLevel"] = 14.into();
+
+    let refused = api.anonymous().post("/cluster/join", old).await;
+    assert!(
+        refused.code == 426 && refused.summary().contains("install the version of the members"),
+        "{}",
+        refused.summary()
+    );
 }
 
 #[tokio::test]
@@ -181,7 +185,9 @@ async fn theft_takes_back_what_was_created_with_the_rights_of_the_host() {
     assert_eq!(api.get("/cluster/tokens").await.value()["items"], json!([]));
     let message = reply["message"].as_str().expect("a message");
     assert!(
-        message.contains("backdoor") && !message.contains("wanted") && message.contains("no record"),
+        message.contains("backdoor")
+            && !message.contains("wanted")
+            && message.contains("oldest certificates"),
         "{message}"
     );
     let ca = api.cluster.records.get_local::<CaRecord>(&records::ca_key()).expect("read").expect("a CA");

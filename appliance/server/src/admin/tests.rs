@@ -377,7 +377,11 @@ async fn certificate_of_a_removed_node_is_not_valid() {
     let report = "/apis/appliance/v1/nodereports";
     let forged = json!({"metadata": {"name": "gone"}, "status": {"state": "Enforcing", "revision": 1}});
     assert_eq!(node.with_member(member_uri(1, 7)).post(report, forged.clone()).await.code, 401);
-    assert_eq!(node.with_member(member_uri(1, 8)).post(report, forged).await.code, 201, "the new host");
+    assert_eq!(
+        node.with_member(member_uri(1, 8)).post(report, forged).await.code,
+        403,
+        "the new host is known, but reports are not written"
+    );
 }
 
 #[tokio::test]

@@ -257,16 +257,11 @@ pub(crate) async fn suggestion(api: &Api, call: &Call<'_>, body: &Bytes) -> Answ
         }
 
         let stored = stored.with_bans(&reader, observations.values().flat_map(Observation::clients))?;
-        let places = spec.flags.interfaces.then(|| Places::new(&stored.policy));
-        let suggestion =
-            Suggestion::new(&Names::new(&stored.policy), &observations, outgoing, places.as_ref());
+        let places = Places::new(&stored.policy);
+        let suggestion = Suggestion::new(&Names::new(&stored.policy), &observations, outgoing, &places);
         Ok::<_, ApiError>(Suggestion { unknown, ..suggestion })
     });
-    let mut suggestion = suggestion.await??;
-    if !spec.flags.names {
-        suggestion.omit_names();
-    }
-    queries::created(SuggestionRequest::KIND, &suggestion)
+    queries::created(SuggestionRequest::KIND, &suggestion.await??)
 }
 
 /// The ports on which programs listen on `nodes`. A host that does not respond is left out.

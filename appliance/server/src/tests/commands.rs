@@ -209,7 +209,7 @@ async fn warnings_have_a_reason_and_only_a_cause_that_applies() {
         assert_eq!(run(&api, json!({"allow": unrelated})).await["warnings"], Value::Null);
     }
     let denied = run(&api, json!({"allow": rule("70-90", "192.0.2.1")})).await;
-    assert_warns(&denied, "Overridden", "appliance ctl deny 80/tcp --from 192.0.2.0/24 --to n1 --remove");
+    assert_warns(&denied, "Overridden", "appliance deny 80/tcp --from 192.0.2.0/24 --to n1 --remove");
     assert_warns(&run(&api, json!({"allow": {"from": ["198.51.100.1"]}})).await, "OpensMore", "every port");
     run(&api, json!({"allow": rule("2222/tcp", "198.51.100.1")})).await;
     assert_warns(&run(&api, json!({"protect": {"sshPorts": [2222]}})).await, "AlwaysOpen", "--ssh-from");

@@ -1,7 +1,6 @@
 //! The limits for the size of objects and transactions, through every verb.
 
 use appliance_resources::{Kind, OBJECT_BYTES_MAX};
-use appliance_storage::COMMAND_BYTES_MAX;
 use serde_json::{Value, json};
 
 use crate::harness::{Harness, Reply, policy};
@@ -81,13 +80,6 @@ async fn largest_object_can_be_tried_changed_and_deleted() {
         assert_eq!(api.merge(&path, json!({"metadata": {"finalizers": finalizers}})).await.summary(), "200");
     }
     assert_eq!(api.get(&path).await.code, 404);
-}
-
-#[tokio::test]
-async fn write_that_older_members_cannot_apply_names_the_feature_level() {
-    let api = Harness::start().await;
-    let refusal = api.post(POLICIES, large("a", COMMAND_BYTES_MAX)).await.summary();
-    assert!(refusal.starts_with("413") && refusal.contains("bytes needs feature level 7"), "{refusal}");
 }
 
 #[tokio::test]

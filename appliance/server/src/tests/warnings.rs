@@ -285,12 +285,8 @@ async fn each_verb_warns_of_a_rule_that_another_policy_overrides() {
              packets first"
         );
 
-        // A newer `ctl` has this warning from the evaluator already.
-        for (client, expected) in [
-            ("kubectl/v1.20.2", &*expected),
-            ("appliance-ctl/0.4.0", &*expected),
-            ("appliance-ctl/0.5.0", ""),
-        ] {
+        // `ctl` has this warning from the evaluator already.
+        for (client, expected) in [("kubectl/v1.20.2", &*expected), ("appliance-ctl/0.7.0", "")] {
             let reply = api
                 .send("POST", &format!("{path}?dryRun=All"), &[("user-agent", client)], late(2).to_string())
                 .await;
@@ -317,4 +313,13 @@ async fn each_verb_warns_of_a_rule_that_another_policy_overrides() {
             .await;
         assert_eq!(warnings(&applied), expected);
     }
+}
+
+#[tokio::test]
+async fn ctl_from_before_the_last_release_is_refused() {
+    let api = Harness::start().await;
+    let get = async |client| api.send("GET", "/version", &[("user-agent", client)], "").await.summary();
+
+    assert_eq!(get("appliance-ctl/0.7.0").await, "200");
+    assert!(get("appliance-ctl/0.6.0").await.ends_with("too old; upgrade it to 0.7.0 or later"));
 }

@@ -32,9 +32,9 @@ use crate::environment::Environment;
 use crate::environment::offline::StoppedChange;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
+use crate::facts::words::many;
 use crate::response::decode;
 use crate::services::nfs;
-use crate::views::words::many;
 use crate::write::gate::{Consent, Untried};
 
 /// Time limit for the restart of the node and its first copy of the data.

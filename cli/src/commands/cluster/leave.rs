@@ -21,7 +21,6 @@ use crate::client::route::{DryRunOnly, Permit};
 use crate::commands::stored;
 use crate::config::{self, Connection, Credentials, Remote};
 use crate::environment::Environment;
-use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::write::gate::{Checked, Consent, Untried};
 use crate::write::writer::Writer;
@@ -126,11 +125,6 @@ async fn open(local: &Client, checked: &Checked, name: &str) -> Result<Message, 
         let why = match local.write(checked, &Open {}).await {
             Ok(Opening { open: true }) => return Ok("It accepts all traffic.".into()),
             Ok(_) => "its kernel still has the old rules".into(),
-            Err(ClientError::Api(error)) if error.code == 404 => {
-                return Ok(Message::from("It accepts all traffic that is not blocked. ")
-                    .then("Its node is too old to remove blocks; for that, run: ")
-                    .shell(OPEN_COMMAND));
-            }
             Err(error) => CommandError::from(error),
         };
         if Instant::now() >= deadline {

@@ -52,7 +52,9 @@ async fn list(format: OutputFormat, env: &mut Environment) -> Result<ExitStatus,
         || list,
         |screen| match format {
             OutputFormat::Wide => {
-                Page::of_table(screen, &with_absent_hosts(members(&status, now), &status).render())
+                let mut page = Page::new(screen);
+                page.verbatim_lines(&with_absent_hosts(members(&status, now), &status).render());
+                page
             }
             _ => views::cluster::members::render(screen, &status, clock),
         },

@@ -18,9 +18,9 @@ use crate::client::route::DryRunOnly;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
+use crate::facts::words::{duration, many};
 use crate::output::table::Table;
 use crate::views::cluster::members;
-use crate::views::words::{duration, many};
 use crate::write::gate::{Checked, Consent, Untried};
 
 pub(super) async fn run(args: &MemberRemove, env: &mut Environment) -> Result<ExitStatus, CommandError> {

@@ -13,12 +13,12 @@ use crate::commands::firewall::protect::spec_of_token;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::facts::token::protection;
+use crate::facts::words::duration;
 use crate::response::decode;
 use crate::views::cluster::access;
 use crate::views::page::{INDENT, Page, Span};
 use crate::views::screen::Screen;
 use crate::views::screen::Tone;
-use crate::views::words::duration;
 
 /// What a host that joins with the token may do.
 const RESTRICTED: &str = "The new host can read and enforce the rules, but cannot change them.";

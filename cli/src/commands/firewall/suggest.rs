@@ -30,11 +30,11 @@ use crate::commands::trial::start;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::facts::clock::Clock;
+use crate::facts::words::{duration, number};
 use crate::output::{first_names, printable};
 use crate::views::page::{INDENT, Page};
 use crate::views::screen::{Screen, Tone};
 use crate::views::table::{cell, plain};
-use crate::views::words::{duration, number};
 use crate::write::change::Change;
 use crate::write::gate::{self, Objects};
 

@@ -12,12 +12,12 @@ use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::facts::clock::Clock;
 use crate::facts::rule_cells::cells;
+use crate::facts::words::duration;
 use crate::output::first_names;
 use crate::response::decode;
 use crate::views::page::Page;
 use crate::views::screen::{Screen, Tone};
 use crate::views::table::{cell, plain};
-use crate::views::words::duration;
 
 /// Upper limit for the unresponsive hosts that the column LAST MATCH names.
 const SILENT_HOSTS_MAX: usize = 3;

@@ -38,9 +38,9 @@ use crate::enforcement::tick;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::facts::denied_flows::flow_count;
+use crate::facts::words::countdown;
 use crate::object;
 use crate::views::page::Page;
-use crate::views::words::countdown;
 use crate::write::gate::{self, Objects, danger};
 
 pub(crate) async fn run(command: Trial, env: &mut Environment) -> Result<ExitStatus, CommandError> {

@@ -15,8 +15,8 @@ use crate::enforcement::node_reports::NodeReport;
 use crate::enforcement::tick;
 use crate::exit::CommandError;
 use crate::facts::lagging::NotInForce;
+use crate::facts::words::many;
 use crate::output::first_names;
-use crate::views::words::many;
 
 /// How long the nodes have to begin. Most need less than a second.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(5);

@@ -12,7 +12,7 @@ use super::watch::{self, Observation, Watch};
 use super::{decision, probe};
 use crate::environment::Environment;
 use crate::exit::CommandError;
-use crate::views::words::countdown;
+use crate::facts::words::countdown;
 
 /// Bounds for the time that is reserved for the last query and the confirmation. Within them, it is a third of the remaining time.
 const RESERVE_MIN: Duration = Duration::from_secs(2);

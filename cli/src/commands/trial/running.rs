@@ -14,7 +14,7 @@ use crate::client::api_path::{object_path, with_query};
 use crate::client::{Client, Repeat};
 use crate::error::ClientError;
 use crate::exit::CommandError;
-use crate::views::words::countdown;
+use crate::facts::words::countdown;
 
 /// Time limit for a decision. A node checks its connections to the others before it answers.
 const DECISION_TIMEOUT: Duration = Duration::from_secs(20);

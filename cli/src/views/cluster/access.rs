@@ -82,8 +82,7 @@ pub(crate) fn credentials(
         page.message(0, text, Tone::Plain);
     } else {
         let row = |CredentialInfo { id, kind, user, role, created, expires, created_by }: &CredentialInfo| {
-            let kind =
-                if matches!(kind, Some(CredentialKind::Certificate)) { "certificate" } else { "token" };
+            let kind = if matches!(kind, CredentialKind::Certificate) { "certificate" } else { "token" };
             let cells = [user, role, &end(expires, clock), created_by, created, kind].map(plain);
             Vec::from_iter([cell(id, Tone::Strong)].into_iter().chain(cells))
         };

@@ -7,9 +7,9 @@ use appliance_resources::name_list::{NAMED_MAX, first_names};
 
 use super::members;
 use crate::facts::clock::Clock;
+use crate::facts::words::many;
 use crate::views::page::{INDENT, Page, Span};
 use crate::views::screen::{Mark, Screen, Tone};
-use crate::views::words::many;
 
 /// Upper limit for the problems on a terminal.
 const PROBLEMS_MAX: usize = 20;

@@ -7,10 +7,10 @@ use appliance_resources::Message;
 use appliance_resources::host::state::{GapKind, Protection};
 
 use crate::facts::clock::Clock;
+use crate::facts::words::many;
 use crate::views::page::{INDENT, Page, Span};
 use crate::views::screen::{Mark, Screen, Tone};
 use crate::views::table::{Cell, cell, plain};
-use crate::views::words::many;
 use crate::views::{hosts, status};
 
 /// If more replicas than this have no problem, the summary only counts them.

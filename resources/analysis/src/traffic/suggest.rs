@@ -170,12 +170,12 @@ impl Observed {
 }
 
 impl Suggestion {
-    /// The rules for the flows of these hosts. Without `places`, they name pods and containers by address.
+    /// The rules for the flows of these hosts.
     pub fn new(
         names: &Names<'_>,
         hosts: &BTreeMap<String, Observation>,
         with_outgoing: bool,
-        places: Option<&Places<'_>>,
+        places: &Places<'_>,
     ) -> Suggestion {
         let mut suggestion = Suggestion::default();
         let mut scanners = scanners(hosts);
@@ -190,7 +190,7 @@ impl Suggestion {
         let mut placed = Vec::new();
         for (host, observation) in hosts {
             let place =
-                |flow: &Observed| places?.of(host, flow.peer.filter(|peer| !names.is_endpoint(*peer))?);
+                |flow: &Observed| places.of(host, flow.peer.filter(|peer| !names.is_endpoint(*peer))?);
 
             suggestion.hosts.insert(host.clone(), observation.seconds);
             if observation.incomplete {
@@ -259,16 +259,6 @@ impl Suggestion {
         );
         suggestion.note_uncovered(names, hosts, &blocked);
         suggestion
-    }
-
-    /// Removes the rules with DNS names, for a client that would drop the field `domains`, and so store a rule for all destinations.
-    pub fn omit_names(&mut self) {
-        let Some(rules) = &mut self.egress else { return };
-        let names = rules.iter().flat_map(|suggested| suggested.rule.destination.domains.iter().cloned());
-        let names = Vec::from_iter(names.collect::<BTreeSet<String>>());
-        rules.retain(|suggested| !suggested.rule.has_domains());
-        self.needs_review |= !names.is_empty();
-        self.note("this client is too old for rules by name; upgrade it, or there is no rule for", names);
     }
 
     /// Describes each rule that admits everybody, such as `TCP 443 from everybody`.

@@ -30,7 +30,12 @@ fn suggestion(connections: &str) -> Suggestion {
     let observation =
         Observation { flows: connections.split_whitespace().map(flow).collect(), ..Observation::default() };
     let policy = PreparedPolicy::new(objects(OBJECTS), &Default::default(), Vec::new());
-    Suggestion::new(&Names::new(&policy), &BTreeMap::from([("db1".to_owned(), observation)]), false, None)
+    Suggestion::new(
+        &Names::new(&policy),
+        &BTreeMap::from([("db1".to_owned(), observation)]),
+        false,
+        &Places::new(&policy),
+    )
 }
 
 fn rules(connections: &str) -> Vec<String> {

@@ -34,8 +34,6 @@ pub(crate) struct Cluster {
     /// The members with the revisions of their joins.
     pub(crate) members: BTreeMap<String, u64>,
     pub(crate) on_trial: Changes,
-    /// Whether a member is too old to enforce rules with interfaces.
-    pub(crate) has_old_member: bool,
 }
 
 impl Default for Cluster {
@@ -46,7 +44,6 @@ impl Default for Cluster {
             history: vec![Objects::new()],
             members: BTreeMap::new(),
             on_trial: Changes::new(),
-            has_old_member: false,
         };
 
         let allow_all = json!({"spec": {"ingress": [{"action": "Allow"}], "egress": [{"action": "Allow"}]}});

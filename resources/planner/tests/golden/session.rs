@@ -273,7 +273,7 @@ impl Case {
         let (first, rest) = arguments.split_once(' ').unwrap_or((arguments, ""));
         match verb {
             "members" => self.add_members(arguments),
-            "old-member" => self.cluster.has_old_member = true,
+
             "socket" => self.socket = Some(first.to_owned()).filter(|name| name != "none"),
             "ssh-session" => self.ssh_session = Some(first.parse().unwrap()),
             "wait" => self.now.0 += command_line::seconds(first),

@@ -72,7 +72,7 @@ pub struct SuggestionRequest {
 }
 
 flags! {
-    /// The parts of a rule that the client of a Suggestion understands.
+    /// The parts of a rule that the client of a Suggestion understands. Only a node of the last release needs them.
     pub struct SuggestionFlags {
         /// The client knows the field `domains`.
         pub names: bool,

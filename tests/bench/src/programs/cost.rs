@@ -92,9 +92,10 @@ pub(super) fn start(binary: &Path, voters: u16, devices: u16) -> Fleet {
     for device in &mut others {
         let create = || fleet.nodes[0].ctl(&["token", "create", "--restricted"]);
         let printed = eventually("a token", create, |printed| printed.code == 0).out;
+        let token = printed.split_whitespace().find(|word| word.starts_with("at1.")).expect("the token");
 
         device.set_argument("--join", &format!("{}:6443", fleet.hosts[0].ipv4));
-        device.set_argument("--token", printed.split_whitespace().last().expect("the token"));
+        device.set_argument("--token", token);
         device.run();
     }
     fleet.nodes.extend(others);

@@ -124,7 +124,7 @@ fn drops(binary: &Path, divisor: u32) -> Vec<Row> {
     let [few, many] = MEMBERS.map(|members| {
         let site = Site::start(binary);
         let token = ctl(site.leader(), "token create");
-        let token = token.split_whitespace().last().expect("the token");
+        let token = token.split_whitespace().find(|word| word.starts_with("at1.")).expect("the token");
         let api = Api::new(site.leader().socket()).with_timeout(TIMEOUT);
 
         light_replicas::join(&api, token, members as usize - 2).expect("the members have joined");

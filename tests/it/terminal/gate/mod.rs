@@ -152,12 +152,13 @@ fn check(prepare: fn(&mut Site, Situation) -> Step, situation: Situation) {
         let _client = site.open(connection).expect("the port is still open");
         let script = site.script(step.on, &format!("{} {}", step.line, step.script_flags));
         assert_eq!(script.code, 0, "{situation:?}: {script:?}");
-        let warning =
-            if situation == LockOut { "can lock you out".to_owned() } else { connection.port.to_string() };
-        assert_has(
-            &format!("{}{}", script.err, if step.question.is_some() { &script.out } else { "" }),
-            &[&warning],
-        );
+        if situation == LockOut {
+            let out = if step.question.is_some() { script.out.as_str() } else { "" };
+            assert_has(&format!("{}{out}", script.err), &["can lock you out"]);
+        } else {
+            // The port is in a row of the plan, or in a warning of a command that has none.
+            assert_has(&format!("{}{}", script.err, script.out), &[&connection.port.to_string()]);
+        }
     }
 
     (step.afterwards)(&mut site);

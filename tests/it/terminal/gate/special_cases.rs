@@ -95,7 +95,7 @@ fn plans_follow_the_addresses_that_a_restricted_host_may_claim() {
 
     for (verb, is_admitted) in [("restrict", false), ("unrestrict", true)] {
         let shown = site.script(H1, &format!("appliance member {verb} h2"));
-        assert!(shown.code == 0 && shown.err.contains("5432/tcp"), "{shown:?}");
+        assert!(shown.code == 0 && shown.out.contains("5432/tcp"), "{shown:?}");
 
         eventually("the verdict", || site.script(H1, &trace), |traced| (traced.code == 0) == is_admitted);
     }

@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use appliance_analysis::tracer::{PreparedPolicy, Question};
-use appliance_analysis::traffic::{Decision, Key, Names, Outcome, Suggestion, is_public};
+use appliance_analysis::traffic::{Decision, Key, Names, Outcome, Places, Suggestion, is_public};
 use appliance_resources::packet::check::Check;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{AnyResource, Unknown};
@@ -88,7 +88,7 @@ fn policy_for_a_week_admits_all_answered_flows_and_no_scan() {
 
     let hosts = BTreeMap::from([("h100".to_owned(), archive.observation(7 * DAY, 7 * DAY))]);
     let before = PreparedPolicy::new(endpoints(), &Default::default(), Vec::new());
-    let suggestion = Suggestion::new(&Names::new(&before), &hosts, false, None);
+    let suggestion = Suggestion::new(&Names::new(&before), &hosts, false, &Places::new(&before));
     let rules: Vec<_> = suggestion.ingress.iter().map(|suggested| &suggested.rule).collect();
     let policy = |name: &str, spec| object("GlobalNetworkPolicy", &json!({"name": name}), &spec);
     let policies = [

@@ -340,7 +340,7 @@ mod tests {
         let api = Harness::start().await;
         for (spec, expected) in [
             (json!({"from": "192.0.2.1", "to": "nowhere:443"}), "spec.to: there is no host"),
-            (json!({"from": "192.0.2.1", "to": "10.0.0.1"}), "spec.to: it has no protocol"),
+            (json!({"from": "192.0.2.1", "to": "10.0.0.1"}), "spec.to: its port is missing"),
             (json!({"from": "fe80::9%eth0", "to": "10.0.0.1:443"}), "has a zone; write only the address"),
             (json!({"from": "a", "to": "b:443", "revision": 9999}), "there is no revision 9999; the newest"),
             (json!({"from": "192.0.2.1"}), "spec: missing field `to`"),

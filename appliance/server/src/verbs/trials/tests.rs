@@ -327,10 +327,3 @@ async fn largest_trial_can_be_confirmed() {
     let confirmed = decide(&admin(&api), "t", "Confirm").await;
     assert_eq!(confirmed.code, 200, "{}", confirmed.summary());
 }
-
-#[tokio::test]
-async fn trial_needs_members_that_know_it() {
-    let api = Harness::start().await;
-    let refused = api.post(TRIALS, trial("t", vec![object("HostEndpoint", endpoint("a"))], &[])).await;
-    assert!(refused.summary().contains("a Trial needs feature level 5"), "{}", refused.summary());
-}
