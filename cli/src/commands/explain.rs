@@ -89,9 +89,6 @@ fn type_name(field: &Value) -> String {
 }
 
 fn indented(text: &str, indent: usize) -> String {
-    let lines = text.lines().flat_map(|line| {
-        let wrapped = wrap(line, COLUMNS - indent);
-        wrapped.lines().map(|line| format!("{}{line}\n", " ".repeat(indent))).collect::<Vec<_>>()
-    });
-    lines.collect()
+    let lines = text.lines().flat_map(|line| wrap(line, COLUMNS - indent));
+    lines.map(|line| format!("{}{line}\n", " ".repeat(indent))).collect()
 }

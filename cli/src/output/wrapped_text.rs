@@ -7,7 +7,7 @@ const COLUMNS: usize = 80;
 
 /// Wraps `text` at 80 columns and adds the empty line.
 pub(crate) fn render(text: &str) -> String {
-    wrap(text, COLUMNS) + "\n\n"
+    wrap(text, COLUMNS).join("\n") + "\n\n"
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use super::page::{INDENT, Page, Span};
 use super::screen::{Screen, Tone};
 use crate::facts::plan::{self, PlanRow, PlanTable, Sign};
 use crate::facts::preview;
-use crate::facts::wrapping;
+use crate::facts::wrapping::wrap;
 
 /// Blanks between two columns.
 const GAP: usize = 2;
@@ -165,10 +165,6 @@ fn narrow(columns: &mut [Column<'_>], room: usize) {
         let lines = Vec::from_iter(column.cells.iter().flat_map(|cell| wrap(cell, column.width - 1)));
         column.width = widest(lines.iter().map(String::as_str));
     }
-}
-
-fn wrap(text: &str, width: usize) -> Vec<String> {
-    wrapping::wrap(text, width).lines().map(str::to_owned).collect()
 }
 
 fn widest<'a>(texts: impl Iterator<Item = &'a str>) -> usize {

@@ -99,6 +99,8 @@ fn migration_continues_after_a_crash_before_each_step() {
     for number in 0..MEMBERS {
         release.assert_objects(number);
         release.assert_history(number);
+    }
+    for number in 0..MEMBERS {
         release.cluster.nodes[number].wait_enforced();
         release.assert_policy_in_force(number);
         assert_not_repaired(&release.cluster.nodes[number].data_dir());

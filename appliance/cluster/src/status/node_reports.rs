@@ -352,19 +352,7 @@ impl NodeReports {
         for ReceivedReport { node, report } in batch {
             let id = MemberId(node);
             match report.as_deref().map(serde_json::from_slice::<NodeReportStatus>) {
-                Some(Ok(NodeReportStatus {
-                    state,
-                    revision,
-                    alarms,
-                    alarm_parts,
-                    host_state,
-                    lost_changes,
-                    lost_rules,
-                    contested_members,
-                    refusals,
-                    endpoints,
-                    ..
-                })) => {
+                Some(Ok(read)) => {
                     let status = report.unwrap_or_default();
                     let is_repeated = |old: &LatestReport| old.disconnected.is_none() && old.status == status;
                     if latest.get(&id).is_some_and(is_repeated) {
@@ -374,15 +362,16 @@ impl NodeReports {
                     latest.insert(
                         id,
                         LatestReport {
-                            state,
-                            revision,
-                            alarms,
-                            alarm_parts,
-                            host_state,
-                            lost_changes,
-                            lost_rules,
-                            contested_members,
-                            refused: refused_keys(&refusals, &endpoints),
+                            refused: refused_keys(&read.refusals, &read.endpoints),
+                            state: read.state,
+                            revision: read.revision,
+                            alarms: read.alarms,
+                            alarm_parts: read.alarm_parts,
+                            host_state: read.host_state,
+                            lost_changes: read.lost_changes,
+                            lost_rules: read.lost_rules,
+                            contested_members: read.contested_members,
+
                             status,
                             received,
                             disconnected: None,

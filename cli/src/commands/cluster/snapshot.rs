@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use appliance_protocol::path;
-use appliance_resources::FailureCause;
-use serde_json::{Value, json};
+use appliance_resources::{FailureCause, yaml};
+use serde_json::json;
 
 use super::args::{Snapshot, SnapshotRestore, SnapshotSave, SnapshotStatus};
 use super::atomic_file::AtomicFile;
@@ -14,7 +14,6 @@ use crate::environment::Environment;
 use crate::environment::offline::{RestoreArgs, StoppedChange};
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
-use crate::object::text;
 use crate::views;
 use crate::views::snapshot::SECOND_FILE;
 use crate::write::gate::{Consent, Untried};
@@ -77,7 +76,7 @@ fn status(args: &SnapshotStatus, env: &mut Environment) -> Result<ExitStatus, Co
     env.console.print(format, || json!(info), |screen| views::snapshot::contents(screen, &info));
 
     if format.is_wide() {
-        env.console.out(&format!("\n{}", fields(&json!(info.file))));
+        env.console.out(&format!("\n{}", yaml::write(&json!(info.file))));
     }
     Ok(ExitStatus::Success)
 }
@@ -118,12 +117,4 @@ async fn restore(args: SnapshotRestore, env: &mut Environment) -> Result<ExitSta
 
     env.console.print(output, || result, |screen| views::snapshot::restored(screen, &restored));
     Ok(ExitStatus::Success)
-}
-
-/// The fields of an object, one per line, without empty ones.
-fn fields(object: &Value) -> String {
-    let fields = object.as_object().into_iter().flatten().map(|(name, value)| (name, text(value, "")));
-    let fields: Vec<(&String, String)> = fields.filter(|(_, text)| !text.is_empty()).collect();
-    let width = fields.iter().map(|(name, _)| name.len()).max().unwrap_or(0) + 2;
-    fields.iter().map(|(name, text)| format!("{:<width$}{text}\n", format!("{name}:"))).collect()
 }

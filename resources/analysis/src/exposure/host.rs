@@ -25,7 +25,7 @@ use super::reach;
 use super::rules::{EndpointExposure, FailsafePort, LastChange, Listing, RuleDrop};
 use super::service::{OpenInterface, Service};
 use crate::access::{AccessTable, Excerpts, Inventory, Side, State};
-use crate::coverage::{Coverage, EndpointCoverage, gap};
+use crate::coverage::{Coverage, EndpointCoverage};
 use crate::default_forwarding::UNNAMED_PROTOCOL;
 use crate::evaluator::{EndpointTiers, Evaluator, OpenPorts};
 use crate::tracer::PreparedPolicy;
@@ -445,12 +445,12 @@ impl HostExposure {
         state
     }
 
-    /// The coverage if each endpoint has the interface that it names.
+    /// The coverage of a host that has not answered, if each endpoint has the interface that it names.
     fn assumed_coverage(&self) -> Coverage {
         let mut coverage = Coverage {
             enforcement: EnforcementState::Enforcing,
             ignores_ipv6: self.exposure.ignores_ipv6,
-            other_gaps: self.problems.iter().map(|problem| gap(GapKind::Other, problem)).collect(),
+
             ..Coverage::default()
         };
 
@@ -464,9 +464,6 @@ impl HostExposure {
             coverage.endpoints.insert(listed.name.clone(), endpoint);
         }
 
-        // The answer of the host does not know the endpoints of a preview.
-        coverage.open_interfaces =
-            self.open_interfaces.iter().filter(|name| !coverage.covers(name)).cloned().collect();
         coverage
     }
 }

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use appliance_tests::cluster::{Cluster, Options};
 use appliance_tests::ctl::{CommandOutput, run};
+use appliance_tests::manual;
 use appliance_tests::prerequisites::appliance;
 use appliance_tests::rng::seed;
 use appliance_tests::tree::root;
@@ -34,7 +35,8 @@ fn every_command_prints_one_object_with_its_documented_fields() {
     let newcomer = cluster.add_host();
     cluster.nodes[newcomer].run();
 
-    let entries = run_script(&mut cluster, include_str!("commands.txt"));
+    let script = manual::read(Path::new("tests/it/docs/json_page/commands.txt"));
+    let entries = run_script(&mut cluster, &script);
 
     let commands = all_commands();
     let described = BTreeSet::from_iter(entries.keys().copied());
@@ -45,6 +47,7 @@ fn every_command_prints_one_object_with_its_documented_fields() {
 fn run_script<'a>(cluster: &mut Cluster, script: &'a str) -> BTreeMap<&'a str, Entry> {
     let folder = tempfile::tempdir().expect("a folder");
     let mut entries = BTreeMap::<_, Entry>::new();
+    let mut faults = Vec::new();
     let (mut command, mut host, mut result) = ("", 0, Value::Null);
 
     for line in script.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
@@ -56,16 +59,20 @@ fn run_script<'a>(cluster: &mut Cluster, script: &'a str) -> BTreeMap<&'a str, E
             "$" => drop(shell(cluster, host, folder.path(), rest).success()),
             "-" => {
                 let (path, meaning) = rest.split_once(": ").expect("a field and its meaning");
-                let found = type_at(&result, path);
-                let found = found.unwrap_or_else(|| panic!("`{command}` has no field {path}: {result:#}"));
+                let Some(found) = type_at(&result, path) else {
+                    faults.push(format!("`{command}` has no field {path}: {result}"));
+                    continue;
+                };
                 let _ =
                     writeln!(entries.entry(command).or_default().rows, "| `{path}` | {found} | {meaning} |");
             }
             code => {
                 let output = shell(cluster, host, folder.path(), &format!("{rest} --json"));
-                assert_eq!(output.code.to_string(), code, "{rest}: {output:#?}");
+
                 result = serde_json::from_str(&output.out).unwrap_or_default();
-                assert!(result.is_object() || command == "trace", "{rest} prints no object: {output:#?}");
+                if output.code.to_string() != code || !result.is_object() {
+                    faults.push(format!("{rest} must print one object, and end with {code}: {output:?}"));
+                }
                 assert!(
                     rest.contains(&format!("appliance {command}")),
                     "{rest} is no example of `{command}`"
@@ -75,6 +82,7 @@ fn run_script<'a>(cluster: &mut Cluster, script: &'a str) -> BTreeMap<&'a str, E
             }
         }
     }
+    assert!(faults.is_empty(), "{}", faults.join("\n"));
     entries
 }
 
@@ -125,7 +133,7 @@ fn all_commands() -> Vec<String> {
 }
 
 fn page(commands: &[String], entries: &BTreeMap<&str, Entry>) -> String {
-    let mut page = include_str!("beginning.txt").to_owned();
+    let mut page = manual::read(Path::new("tests/it/docs/json_page/beginning.txt"));
 
     let changes = commands.iter().filter(|name| entries[name.as_str()].is_change);
     let changes = Vec::from_iter(changes.map(|name| format!("`{name}`")));
