@@ -312,7 +312,8 @@ mod tests {
         );
         check(
             400,
-            json!({"message": "HostEndpoint in version \"v3\" cannot be handled as a HostEndpoint: strict decoding error: unknown field \"spec.unknown\""}),
+            json!({"message": "HostEndpoint in version \"v3\" cannot be handled as a HostEndpoint: strict decoding error: unknown field \"spec.unknown\"",
+                "failure": {"cause": "UnknownField", "field": "spec.unknown"}}),
             "field in document is not recognized or is in the wrong location: unknown",
         );
         check(

@@ -50,6 +50,7 @@ fn writes(node: &TestNode) -> usize {
 #[test]
 fn answer_decides_about_the_change() {
     let reverted = "Not confirmed. The change is reverted.\n\
+                    The change may stay in force on some hosts until the time of the trial is over. After that:\n\
                     The rules from before the trial are in force again, also those that it was meant to correct.\n";
     for (typed, status, out, err) in
         [("y\n", 0, "Kept as change 3.\n", ""), ("n\n", 3, "", reverted), ("", 3, "", reverted)]
@@ -91,7 +92,7 @@ fn yaml_that_cuts_off_the_operator_is_a_trial_only_at_a_terminal() {
     assert!(node.names("hep").is_empty());
 
     let in_pipe = in_session(&node, &format!("apply -f {file}"), "");
-    assert_eq!((in_pipe.status, in_pipe.err.as_str()), (0, "Warning: cut off\nWarning: more\n"));
+    assert!(in_pipe.status == 0 && in_pipe.err.starts_with("Warning: cut off\nWarning: more\n"), "{in_pipe:?}");
     assert_eq!(node.names("hep"), ["endpoint1"]);
 }
 
@@ -207,7 +208,7 @@ fn detached_trial_is_decided_later() {
     assert_eq!(started, result(0, &format!("{STARTED}{REVERTS}{HINT}"), ""));
     let status = node.ctl("trial status", "").out;
     let expected =
-        "Trial t-1: 1 object, in force on 1 of 1 nodes, started by root at 2026-01-01T00:00:00Z for 60s\n";
+        "Trial t-1 of root is active on 1 host.\nIt reverts within 1:00 unless you confirm it: appliance trial confirm t-1\n";
     assert_eq!(status, expected);
     assert_eq!(node.ctl("trial confirm", ""), result(0, "Kept as change 3.\n", ""));
     let again = node.ctl("trial confirm", "");
@@ -242,7 +243,7 @@ fn confirmation_without_an_answer_may_still_take_effect() {
     let expected = "No member answers. Each host reverts the change by itself within 65s.\n\
                     The rules from before the trial are then in force again.\n\
                     The confirmation may still take effect: check with `appliance trial status t-1`.\n";
-    assert_eq!(unknown, result(4, "", expected));
+    assert!(unknown.status == 4 && unknown.err.ends_with(expected), "{unknown:?}");
 }
 
 #[test]

@@ -484,7 +484,7 @@ x Denied at db1 by three
     fn silent_host_comes_first_and_each_needed_command_is_listed() {
         let advice =
             json!({"kind": "Unblock", "command": "one", "further": [{"kind": "Allow", "command": "two"}]});
-        let half = json!({"steps": [{"check": "blocked", "action": "Deny"}], "decidedBy": {"type": "step", "index": 0}, "remedy": "", "advice": advice});
+        let half = json!({"steps": [{"check": "blocked", "action": "Deny"}], "decidedBy": {"type": "step", "index": 0}, "why": "the address is blocked", "remedy": "", "advice": advice});
 
         let expected = "db1 does not answer. The rules in force there can differ from this answer.
 x Denied at db1: the address is blocked.

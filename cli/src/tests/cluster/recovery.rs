@@ -61,7 +61,7 @@ fn snapshot_status_and_restore_need_no_node() {
         ["calicoctl", "snapshot", "restore", "/x/good.snapshot", "--data-dir", "/y", "--node-name", "n9"];
     let result = ctl(&line, "");
     assert_eq!(result.status, 0);
-    for expected in ["n9", "--data-dir /y", "appliance token create"] {
+    for expected in ["with n9 as its only host", "appliance token create"] {
         assert!(result.out.contains(expected), "{expected}: {result:?}");
     }
 }
@@ -127,7 +127,7 @@ fn recovery_asks_for_the_cluster_id_and_prints_the_join_commands() {
     node.answers(
         "POST /cluster/tokens",
         201,
-        json!({"join": "appliance run --join 10.0.0.1:6443 --token T"}),
+        json!({"address": "10.0.0.1:6443", "token": "T"}),
     );
     let result = node.ctl_interactive("recover", "c1\n");
     let printed = stripped(&result.err);
@@ -139,13 +139,13 @@ fn recovery_asks_for_the_cluster_id_and_prints_the_join_commands() {
     ] {
         assert!(printed.contains(expected), "{expected}: {printed}");
     }
-    let expected = "Recovered: n1 is the leader and accepts writes, at revision 1000041.\n\n\
+    let expected = "Recovered: you can change the rules again, and n1 is the only host that votes.\n\n\
                     The other hosts (n2, n3) join this cluster by themselves within two minutes. Run this on a host that does not:\n  systemctl stop appliance\n  \
                     mkdir /var/lib/appliance.before-recovery\n  \
                     find /var/lib/appliance -mindepth 1 -maxdepth 1 ! -name dataplane -exec mv -t \
                     /var/lib/appliance.before-recovery {} +\n  \
-                    appliance run --join 10.0.0.1:6443 --token T\n\
-                    The token is valid for 24 h. Each host keeps enforcing its last policy meanwhile, also after a \
+                    appliance join 10.0.0.1:6443 --token T\n  systemctl start appliance\n\
+                    The token is valid for 24 h. Each host keeps enforcing its last rules meanwhile, also after a \
                     reboot.\nRemove the hosts that are lost: `appliance member list` shows those that have not returned.\n";
     assert_eq!((result.status, result.out.as_str()), (0, expected));
     assert_eq!(node.sent()[0], ("POST /cluster/recover".to_string(), json!({"cluster": "c1"})));

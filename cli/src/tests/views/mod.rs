@@ -138,7 +138,7 @@ fn views_fit_each_width() {
 /// The times differ, so the test masks them, and the plain style repeats cells in each line of a row. `suggest` prints a manifest there.
 #[test]
 fn pipe_gets_the_words_of_the_terminal() {
-    let time = Regex::new(r"(ends )?(in|at|for|until) (\d+ (s|min|h|d)\b|20\S+Z)|\d+ (s|min|h|d)\b( ago| left)?|20\d\d-\S+Z|\bnow\b").unwrap();
+    let time = Regex::new(r"(ends )?(in|at|for|until) (\d+ (s|min|h|d)\b( ago)?|20\S+Z)|\d+ (s|min|h|d)\b( ago| left)?|20\d\d-\S+Z|\bnow\b").unwrap();
     let words =
         |text: String| BTreeSet::from_iter(time.replace_all(&text, "").split_whitespace().map(str::to_owned));
     let wide_terminal = Screen { is_plain: false, ..Screen::PLAIN };

@@ -147,7 +147,7 @@ fn connection_without_a_known_host_is_allowed_only_if_there_is_no_policy() {
         &policy(""),
         "10.0.0.5 > 10.0.0.9:443/tcp",
         "Allow
-        not policed
+        no protected host is on the way
         no host is known to have one of these addresses; if one has, add it to expectedIPs",
     );
 }
@@ -159,7 +159,7 @@ fn connection_without_a_policed_end_is_allowed() {
         &policy,
         "10.0.0.5 > host3:443/tcp",
         "Allow
-        not policed",
+        no protected host is on the way",
     );
 }
 
@@ -230,7 +230,7 @@ fn misspelled_interface_is_refused() {
         &policy(HOSTS),
         "10.0.0.5 > host1:443/tcp | interface=*",
         "Allow
-        not policed",
+        no protected host is on the way",
     );
 }
 
@@ -264,7 +264,7 @@ fn name_of_a_node_and_an_endpoint_is_refused() {
         &policy,
         "10.0.0.5 > node/host1:443/tcp",
         "Allow
-        not policed",
+        no protected host is on the way",
     );
     check(
         &policy,
@@ -422,13 +422,13 @@ fn host_can_connect_to_its_workloads() {
         &policy,
         "10.0.0.4 > 10.65.0.3:443/tcp",
         "Allow
-        not policed",
+        no protected host is on the way",
     );
     check(
         &policy,
         "10.0.0.4 > 10.65.0.3:443/tcp | out=cali2",
         "Allow
-        not policed",
+        no protected host is on the way",
     );
 }
 
