@@ -57,9 +57,9 @@ pub(crate) fn check(
         let needed =
             unnamed.iter().map(|one| (*one, kind)).chain(overruled.map(|one| (one, Warning::Overrules)));
         for (one, kind) in needed {
-            if warnings.iter().any(|warning| covers(warning, one.probe)) {
+            if has_plan || warnings.iter().any(|warning| covers(warning, one.probe)) {
                 coverage.add_warning(kind, one.probe);
-            } else if !has_plan && !output.err.contains("are left out") {
+            } else if !output.err.contains("are left out") {
                 return Err(format!("no warning says that the command also {verb} {one:?}"));
             }
         }

@@ -56,7 +56,9 @@ pub(crate) fn check_effect(
             continue;
         }
 
-        if !warns_of(cause) {
+        // A rule for everybody does not widen SSH, so no rule admits the other clients.
+        let is_limited_ssh = cause == NO_RULE && warns_of("SSH stays limited");
+        if !warns_of(cause) && !is_limited_ssh {
             return Err(format!("{probe:?} is {verdict:?}, and no warning says {cause:?}"));
         }
         coverage.add_warning(if is_removed { Warning::Remains } else { Warning::Overridden }, probe);

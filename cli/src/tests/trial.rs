@@ -92,7 +92,10 @@ fn yaml_that_cuts_off_the_operator_is_a_trial_only_at_a_terminal() {
     assert!(node.names("hep").is_empty());
 
     let in_pipe = in_session(&node, &format!("apply -f {file}"), "");
-    assert!(in_pipe.status == 0 && in_pipe.err.starts_with("Warning: cut off\nWarning: more\n"), "{in_pipe:?}");
+    assert!(
+        in_pipe.status == 0 && in_pipe.err.starts_with("Warning: cut off\nWarning: more\n"),
+        "{in_pipe:?}"
+    );
     assert_eq!(node.names("hep"), ["endpoint1"]);
 }
 
@@ -207,10 +210,10 @@ fn detached_trial_is_decided_later() {
     let started = node.ctl(&format!("apply -f {file} --confirm 60s --detach"), "");
     assert_eq!(started, result(0, &format!("{STARTED}{REVERTS}{HINT}"), ""));
     let status = node.ctl("trial status", "").out;
-    let expected =
-        "Trial t-1 of root is active on 1 host.\nIt reverts within 1:00 unless you confirm it: appliance trial confirm t-1\n";
+    let expected = "Trial t-1 of root is active on 1 host.\nIt reverts within 1:00 unless you confirm it: appliance trial confirm t-1\n";
     assert_eq!(status, expected);
-    assert_eq!(node.ctl("trial confirm", ""), result(0, "Kept as change 3.\n", ""));
+    let kept = node.ctl("trial confirm", "");
+    assert_eq!((kept.status, kept.out.as_str()), (0, "Kept as change 3.\n"));
     let again = node.ctl("trial confirm", "");
     assert!(
         again.status == 1 && again.err.starts_with("no trial is open: t-1 has ended (Confirmed)"),

@@ -180,7 +180,7 @@ fn is_final(action: Option<&OpenEnum<Action>>) -> bool {
 /// the headline only with `Lead::Verdict`, because the page otherwise has one already.
 fn decision(page: &mut Page, answer: &Answer, half: &Half, asked: &Asked<'_>, lead: Lead) {
     let step = half.deciding_step();
-    let why = half.why.as_ref().filter(|_| step.is_some()).map_or(words::NO_DENIAL, String::as_str);
+    let why = half.why.as_deref().unwrap_or(words::NO_DENIAL);
 
     let what = match (half.reply, &half.direction) {
         (true, _) => " for its answer",
@@ -443,7 +443,7 @@ x Denied at db1 by three
     fn drop_by_another_program_replaces_the_tick() {
         let half =
             json!({"node": "db1", "verdict": "Allow", "why": "two", "decidedBy": {"type": "noDenial"}});
-        let with_half = "! one.\n  It is allowed at db1: no rule denies it.\n  From web1 to db1:80\n";
+        let with_half = "! one.\n  It is allowed at db1: two.\n  From web1 to db1:80\n";
 
         for (halves, expected) in [(json!([half]), with_half), (json!([]), "! one.\n")] {
             let remarks = json!([{"kind": "ForeignDrop", "text": "one"}]);
@@ -467,7 +467,7 @@ x Denied at db1 by three
 
             let expected = format!(
                 "! Not known: one.
-  Without that NAT, it is {word} at db1: no rule denies it.
+  Without that NAT, it is {word} at db1: two.
   From web1 to db1:80
   To see what happens to a real packet, add --live.
 "

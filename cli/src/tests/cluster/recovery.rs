@@ -124,11 +124,7 @@ fn recovery_asks_for_the_cluster_id_and_prints_the_join_commands() {
     recovered["revision"] = json!(1_000_041);
     node.answers("GET /cluster/status", 200, recovered);
     node.answers("POST /cluster/recover", 202, json!({"message": "n1 starts again alone"}));
-    node.answers(
-        "POST /cluster/tokens",
-        201,
-        json!({"address": "10.0.0.1:6443", "token": "T"}),
-    );
+    node.answers("POST /cluster/tokens", 201, json!({"address": "10.0.0.1:6443", "token": "T"}));
     let result = node.ctl_interactive("recover", "c1\n");
     let printed = stripped(&result.err);
     for expected in [
