@@ -103,6 +103,7 @@ impl Command {
             Command::Token(verb) => !matches!(verb, cluster::Token::List(_)),
             Command::Credential(verb) => !matches!(verb, cluster::Credential::List(_)),
             Command::Ca(verb) => matches!(verb, cluster::Ca::Rotate { .. }),
+            Command::Node(verb) => matches!(verb, cluster::Node::Reseed { .. }),
             _ => self.changes(),
         }
     }

@@ -43,6 +43,7 @@ fn reseed_stopped_node(
     );
     confirm(env, yes, &question)?;
     let message = (env.offline.reseed)(data_dir)?;
+    env.console.outcome().record().changed = true;
     env.console.say(message + "\n");
     Ok(ExitStatus::Success)
 }
