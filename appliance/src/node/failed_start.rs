@@ -1,7 +1,7 @@
 //! What a node still does if it cannot start, for example on a full disk. systemd repeats the start, but that may fail for days.
 //!
 //! The node leaves the reason in a file for `status`. On a gateway, it also switches on the forwarding that its last ruleset needs, so that
-//! the machines behind it stay online.
+//! the machines behind it stay online. If the host has only its fallback, the open SSH port follows the server.
 
 use std::fs;
 
@@ -12,11 +12,12 @@ use tokio::net::UnixStream;
 
 use crate::config::Config;
 
-/// Does both after a failed start, unless another node runs on this host.
+/// Does all this after a failed start, unless another node runs on this host.
 pub(super) async fn clean_up(config: &Config, reason: &str) {
     if UnixStream::connect(config.run_dir.join(SOCKET)).await.is_err() {
         leave_reason(config, reason);
         Enforcer::forward_for_last_ruleset(config.enforcer()).await;
+        Enforcer::follow_ssh_in_fallback(config.enforcer()).await;
     }
 }
 

@@ -140,6 +140,8 @@ pub struct Settings {
     pub failsafe_outbound: Vec<Failsafe>,
     /// What the SSH options of `protect` mean for rules and blocks.
     pub ssh: SshLimits,
+    /// The lowest port of SSH, if `protect` has closed the host.
+    pub ssh_port: Option<u16>,
     /// Prefixes of workload interfaces. HostEndpoints never apply to them.
     pub workload_prefixes: Vec<String>,
     /// Workloads may send from the addresses in `allowSpoofedSourcePrefixes`.

@@ -44,10 +44,10 @@ pub fn effective(
     labels: &Labels,
     scope: Option<&Scope>,
 ) -> NodeSettings {
-    let HostSettings { configuration, ssh } =
+    let HostSettings { configuration, ssh, ssh_port } =
         HostSettings::new(node, labels, configurations.values().copied(), scope);
     NodeSettings {
-        settings: Settings { ssh, ..parse(&configuration.spec) },
+        settings: Settings { ssh, ssh_port, ..parse(&configuration.spec) },
         exclude: InterfaceExclude::parse(text(&configuration.spec.interface_exclude)),
         report: report(&configuration),
     }
@@ -62,6 +62,7 @@ fn parse(spec: &FelixConfigurationSpec) -> Settings {
         failsafe_inbound: failsafes(spec.failsafe_inbound_host_ports.as_deref()),
         failsafe_outbound: failsafes(spec.failsafe_outbound_host_ports.as_deref()),
         ssh: SshLimits::default(),
+        ssh_port: None,
         workload_prefixes: prefixes(text(&spec.interface_prefix)),
         allow_spoofing: is(&spec.workload_source_spoofing, "Any"),
         // A rule cannot accept a packet for the tables of other programs, so Accept and Return are the same.

@@ -215,8 +215,9 @@ fn configured_ports(
         PolicyType::Egress => ("fs_out", &outgoing_ports(table)),
     };
 
-    let (for_all, restricted): (Vec<_>, Vec<_>) =
-        configured.iter().partition(|failsafe| failsafe.net.is_none() && failsafe.interface.is_none());
+    let (for_all, restricted): (Vec<_>, Vec<_>) = configured.iter().partition(|open| {
+        open.net.is_none() && open.interface.is_none() && Some(open.port) != table.options.separate_port
+    });
     let for_all = for_all.iter().map(|failsafe| (failsafe.protocol, failsafe.port)).collect();
     let mut rules = port_rules(table, set, side, &for_all, "failsafe ports".into(), verdict);
 

@@ -16,7 +16,7 @@ use crate::policy::desired::Structure;
 use crate::rule_renderer::endpoint_chains::KNOWN;
 use crate::rule_renderer::{
     Cache, RenderOptions, TableBuilder, base_chains, cluster_access, disarm_rules, failsafe_chains,
-    fallback_ssh, protected_host,
+    fallback_port, fallback_ssh, protected_host,
 };
 
 /// The chain for the packets that arrive at a closed interface. The boot unit uses this name too.
@@ -32,7 +32,8 @@ pub(crate) fn render(
     let endpoint = endpoints.find(|key| closes(structure, key))?;
     let closes_outgoing = structure.outgoing() == Outgoing::Closed;
 
-    let options = RenderOptions { samples: false, ..options.clone() };
+    let options =
+        RenderOptions { samples: false, separate_port: structure.settings.ssh_port, ..options.clone() };
     let mut table = TableBuilder {
         structure,
         options: &options,
@@ -58,6 +59,13 @@ pub(crate) fn render(
     add_base_chain(&mut table, Stage::ForwardIngress, forward);
     if closes_outgoing {
         add_output(&mut table, &tunnels);
+    }
+    if let Some(port) = structure.settings.ssh_port {
+        fallback_port::move_into_set(
+            &mut table.ruleset,
+            [CHAIN, failsafe_chains::chain(&Stage::Input.info())],
+            port,
+        );
     }
     Some(table.ruleset)
 }

@@ -58,13 +58,16 @@ fn services(settings: &Settings) -> Vec<Service> {
         return Vec::new();
     }
 
-    let ssh = Service { protocol: TCP, ports, needs_named_clients: settings.ssh.needs_named_clients };
+    // Each port has its own copies, so that a denial moves together with the rules behind it (`fallback_port`).
+    let needs_named_clients = settings.ssh.needs_named_clients;
+    let ssh =
+        ports.into_iter().map(|port| Service { protocol: TCP, ports: [port].into(), needs_named_clients });
     let vpns = VPN_PORTS.map(|(protocol, ports)| Service {
         protocol,
         ports: ports.iter().copied().collect(),
         needs_named_clients: false,
     });
-    [ssh].into_iter().chain(vpns).collect()
+    ssh.chain(vpns).collect()
 }
 
 /// The Allow rules for a service in their order, with the other rules that can take a client from one of them.

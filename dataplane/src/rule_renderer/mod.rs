@@ -49,6 +49,7 @@ mod endpoint_stages;
 pub(crate) mod failsafe_chains;
 mod failsafe_groups;
 pub(crate) mod fallback;
+pub mod fallback_port;
 mod fallback_ssh;
 #[cfg(test)]
 mod golden;
@@ -112,6 +113,8 @@ pub struct RenderOptions {
     pub ipvs: Ipvs,
     /// How long lists are divided.
     pub parts: PartSizes,
+    /// A failsafe port that gets a rule of its own, even if the others are in a set.
+    pub separate_port: Option<u16>,
 }
 
 impl Default for RenderOptions {
@@ -122,6 +125,7 @@ impl Default for RenderOptions {
             prefix: String::new(),
             always_open,
             samples: false,
+            separate_port: None,
             labels: true,
             timers: BTreeSet::new(),
             nat: NatOptions::default(),

@@ -30,6 +30,8 @@ pub struct HostSettings {
     pub configuration: NodeConfiguration,
     /// What the SSH options mean beyond their failsafe ports.
     pub ssh: SshLimits,
+    /// The lowest port of SSH, if `protect` has closed the host.
+    pub ssh_port: Option<u16>,
 }
 
 /// What `--ssh-from` and `--ssh-on` mean for rules and blocks. It is empty for a host without these options.
@@ -55,7 +57,9 @@ impl HostSettings {
     ) -> HostSettings {
         let all = Vec::from_iter(configurations);
         let mut configuration = for_node(node, labels, all.iter().copied());
-        let Some(scope) = scope else { return HostSettings { configuration, ssh: SshLimits::default() } };
+        let Some(scope) = scope else {
+            return HostSettings { configuration, ssh: SshLimits::default(), ssh_port: None };
+        };
 
         let name = format!("{NODE_PREFIX}{node}");
         let mut ssh =
@@ -67,7 +71,7 @@ impl HostSettings {
         if !scope.inherits(Opening::Ssh) {
             set_failsafes(&mut configuration, &ssh, &name);
         }
-        HostSettings { configuration, ssh: SshLimits::new(&ssh, scope) }
+        HostSettings { configuration, ssh: SshLimits::new(&ssh, scope), ssh_port: ssh.ports.pop_first() }
     }
 }
 

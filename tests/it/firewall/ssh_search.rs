@@ -8,7 +8,7 @@ use std::{fs, thread};
 
 use appliance_tests::eventually::{eventually, eventually_true};
 use appliance_tests::netns::{Host, Lan};
-use appliance_tests::node::Node;
+use appliance_tests::node::{Node, assert_start_fails};
 use appliance_tests::packets;
 use tempfile::TempDir;
 
@@ -181,6 +181,48 @@ fn named_port_follows_a_server_that_leaves_it_during_a_reboot() {
 
     let _next_program = Server::start(&host, 22, 0, "220 mail\r\n");
     assert_eq!([reaches(&stranger, 2222), reaches(&office, 2200), reaches(&office, 22)], [false; 3]);
+}
+
+#[test]
+fn fallback_of_a_host_without_its_data_follows_the_server_with_its_limits() {
+    for is_limited in [true, false] {
+        let lan = Lan::new();
+        let (host, office, partner, stranger) = (lan.host(2), lan.host(7), lan.host(8), lan.host(9));
+        let mut node = Node::start(&host, "h1");
+        let _settings = configure_sshd(&mut node, "Port 22\nPort 2222\nPort 2223");
+
+        if is_limited {
+            change(&node, &format!("protect --yes --now --ssh-port 22 --ssh-from {}", office.ipv4));
+            change(&node, &format!("allow 22/tcp --from {}", partner.ipv4));
+        } else {
+            // So many ports are in a set.
+            change(&node, "protect --yes --now --ssh-port 22,23,24,25,26,27");
+        }
+        node.kill();
+        let saved = fs::read(node.data_dir().join("dataplane/fallback.nft")).unwrap();
+        let copy = tempfile::NamedTempFile::new().unwrap();
+        fs::write(copy.path(), saved).unwrap();
+        fs::remove_dir_all(node.data_dir()).unwrap();
+        assert_eq!(host.namespace.shell(&format!("nft -f {}", copy.path().display())), "");
+
+        let reached_by = |port| {
+            [&office, &partner, &stranger]
+                .map(|client| packets::tcp(&client.namespace, host.ipv4.into(), port))
+        };
+        let clients = [true, true, !is_limited];
+
+        // The server moves, and another program takes its port.
+        let next_program = Server::start(&host, 22, 0, "220 mail\r\n");
+        let _moved = Server::start(&host, 2222, 0, SSH);
+        assert_start_fails(&mut node);
+        assert_eq!([reached_by(2222), reached_by(22)], [clients, [false; 3]]);
+
+        // If the server at the saved port was only slow to start, the other one is a second service.
+        drop(next_program);
+        let _returned = Server::start(&host, 22, 0, SSH);
+        assert_start_fails(&mut node);
+        assert_eq!([reached_by(22), reached_by(2222)], [clients, [false; 3]]);
+    }
 }
 
 #[test]

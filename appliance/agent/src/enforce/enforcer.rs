@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_cluster::data_dir::{DataDir, layout, left_open};
+use appliance_cluster::host;
 use appliance_cluster::status::alarms::Alarms;
 use appliance_cluster::status::node_reports::NodeReports;
 use appliance_cluster::tasks::{Lifetime, Tasks};
@@ -19,12 +20,14 @@ use appliance_dataplane::dns::Names;
 use appliance_dataplane::foreign_drops::FirstPacket;
 use appliance_dataplane::nft::NftError;
 use appliance_dataplane::reconciler::Listing;
+use appliance_dataplane::rule_renderer::fallback_port;
 use appliance_dataplane::saved_ruleset::{self, FALLBACK_FILE, Restored};
 use appliance_dataplane::traffic::RuleNames;
 use appliance_dataplane::{
     KernelSupport, Options, ProbeError, StartError, TABLE, filtered_endpoints, kernel_features, probe,
     reconciler,
 };
+use appliance_host::sockets::ssh_server::SshServer;
 use appliance_registry::registry::Registry;
 use appliance_resources::packet::always_open::AlwaysOpen;
 use appliance_resources::{EnforcementState, LostRules, NodeReportStatus};
@@ -276,6 +279,16 @@ impl Enforcer {
                 ..Options::new("")
             })
             .await;
+        }
+    }
+
+    /// Moves the SSH port of the fallback to the SSH server. So the operator can log in to a host whose node cannot start.
+    pub async fn follow_ssh_in_fallback(settings: EnforcerSettings<'_>) {
+        let search = |open: &_| host::serving_ssh_ports(&mut SshServer::default(), open);
+        if settings.enforce
+            && let Err(error) = fallback_port::follow(settings.nft, search).await
+        {
+            tracing::warn!("cannot check the SSH port of the fallback: {error}");
         }
     }
 

@@ -88,7 +88,7 @@ impl Host {
 
 impl Settings {
     /// The merged configuration of the host has a value for each setting.
-    pub(super) fn new(HostSettings { configuration, ssh }: HostSettings) -> Settings {
+    pub(super) fn new(HostSettings { configuration, ssh, .. }: HostSettings) -> Settings {
         let spec = &configuration.spec;
         let has_value = |setting: &Option<String>, value: &str| {
             setting.as_ref().is_some_and(|setting| setting.eq_ignore_ascii_case(value))
