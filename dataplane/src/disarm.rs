@@ -18,11 +18,9 @@ pub enum DisarmError {
     /// There is no table, or it is dormant.
     #[error("nothing is enforced on this host: there is no active table inet {0}")]
     NotEnforcing(String),
-    /// An older version has written the table.
-    #[error(
-        "table inet {0} was written by a version without this command; start the new version, or delete the table"
-    )]
-    OldTable(String),
+    /// The table lacks the set.
+    #[error("table inet {0} has no set {DISARMED}; start the node, or delete the table")]
+    NoSet(String),
     /// The kernel refuses the change.
     #[error("cannot change the firewall by netlink: {0}")]
     Netlink(#[from] io::Error),
@@ -63,7 +61,7 @@ impl Firewall {
     fn fill(&self, members: &[Element], timeout: Duration) -> Result<(), DisarmError> {
         let filled = self.netlink.fill(&self.table, (DISARMED, SetKind::Families), members, timeout);
         filled.map_err(|error| match error {
-            NetlinkError::Missing(_) => DisarmError::OldTable(self.table.clone()),
+            NetlinkError::Missing(_) => DisarmError::NoSet(self.table.clone()),
             NetlinkError::Refused { error, .. } | NetlinkError::Io(error) => error.into(),
             NetlinkError::Stale => io::Error::from(io::ErrorKind::Interrupted).into(),
         })

@@ -2,12 +2,11 @@
 //!
 //! With a package, the files are there already, and only the rest is done.
 
-use std::fs::{self, DirBuilder, File, Permissions};
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use appliance_cluster::data_dir::files::cannot;
+use appliance_cluster::data_dir::files::{cannot, write_with_mode};
 use appliance_cluster::data_dir::{DataDir, node_identity, refuse_foreign};
 use appliance_resources::Message;
 use serde_json::{Value, json};
@@ -192,18 +191,10 @@ fn adapt_units(data_dir: &str) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Replaces a file atomically, also a program that runs.
+/// Replaces a file, and creates its folder if necessary.
 fn write(path: &Path, content: &[u8], mode: u32) -> Result<(), CommandError> {
-    let replace = || -> io::Result<()> {
-        fs::create_dir_all(path.parent().unwrap_or(path))?;
-        let temporary = path.with_extension("new");
-        let mut file = File::create(&temporary)?;
-        file.set_permissions(Permissions::from_mode(mode))?;
-        file.write_all(content)?;
-        file.sync_all()?;
-        fs::rename(temporary, path)
-    };
-    Ok(replace().map_err(cannot("write", path))?)
+    fs::create_dir_all(path.parent().unwrap_or(path)).map_err(cannot("write", path))?;
+    Ok(write_with_mode(path, content, mode)?)
 }
 
 #[test]

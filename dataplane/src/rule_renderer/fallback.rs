@@ -60,13 +60,7 @@ pub(crate) fn render(
     if closes_outgoing {
         add_output(&mut table, &tunnels);
     }
-    if let Some(port) = structure.settings.ssh_port {
-        fallback_port::move_into_set(
-            &mut table.ruleset,
-            [CHAIN, failsafe_chains::chain(&Stage::Input.info())],
-            port,
-        );
-    }
+    fallback_port::move_into_set(&mut table, CHAIN);
     Some(table.ruleset)
 }
 

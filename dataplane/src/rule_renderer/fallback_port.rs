@@ -6,15 +6,19 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use appliance_resources::packet::TCP;
+use appliance_resources::packet::stage::Stage;
 
 use crate::TABLE;
 use crate::nft::actual::ActualSet;
-use crate::nft::{Element, Expr, Kernel, Nft, NftError, Op, Ruleset, Set, SetKind, Side};
+use crate::nft::{Element, Expr, Kernel, Nft, NftError, Op, Set, SetKind, Side};
+use crate::rule_renderer::{TableBuilder, failsafe_chains};
 
 const SET_PREFIX: &str = "ssh_port_";
 
-/// Makes the rules of these chains that match only this TCP port use the set.
-pub(super) fn move_into_set(ruleset: &mut Ruleset, chains: [&str; 2], port: u16) {
+/// Makes the rules that match only the port of SSH use the set, in this chain and in that of the failsafe ports.
+pub(super) fn move_into_set(TableBuilder { structure, ruleset, .. }: &mut TableBuilder<'_>, chain: &str) {
+    let Some(port) = structure.settings.ssh_port else { return };
+    let chains = [chain, failsafe_chains::chain(&Stage::Input.info())];
     let set = format!("{SET_PREFIX}{port}");
     let (tcp, fixed) = (Expr::L4Proto { op: Op::Eq, protocol: TCP }, Expr::port(Side::Destination, port));
 

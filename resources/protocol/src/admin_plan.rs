@@ -67,10 +67,8 @@ pub struct AdminPlan {
     /// Whether the operator can still log in.
     pub logins: LoginCheck,
     /// What the plan does not show, such as the hosts whose rules are not known.
-    #[serde(default)]
     pub warnings: Vec<CommandWarning>,
     /// Whether the plan covers each host whose rules change.
-    #[serde(default)]
     pub is_complete: bool,
 }
 

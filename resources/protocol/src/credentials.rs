@@ -39,19 +39,14 @@ pub struct TokenRequest {
     /// A note of the administrator.
     pub description: String,
     /// Whether the hosts are restricted.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub restricted: bool,
     /// The only node name that can join.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub node_name: Option<String>,
     /// The labels of the hosts, which are protected from the start if there are any.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
     /// The other options of the protection of the hosts.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub protect: Option<ProtectSpec>,
     /// The cluster removes a host after this many seconds of silence.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub ephemeral_seconds: Option<u64>,
 }
 
@@ -216,7 +211,6 @@ pub enum Secret {
     /// A bearer token.
     Token {
         /// The id for its revocation.
-        #[serde(default)]
         id: String,
         /// The whole token.
         token: String,

@@ -40,7 +40,6 @@ pub struct Resume {
     /// Only list the hosts.
     pub dry_run: bool,
     /// The hosts to which the operator has agreed. Without a list, all hosts resume.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub only: Option<Vec<String>>,
 }
 
@@ -152,7 +151,6 @@ fn for_member(member: &str, verb: &str, body: Value) -> Encoded {
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Demotion {
     /// Remove the member from the Raft group, so that it is a replica.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub replica: bool,
 }
 
@@ -306,7 +304,6 @@ pub struct Recovery {
     /// The id of the cluster. It protects against a request to the wrong host.
     pub cluster: String,
     /// Recover although enough voters for a quorum respond.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
 }
 
@@ -329,15 +326,12 @@ pub struct Switch {
     /// The name of the node there; `None` for the default.
     pub node_name: Option<String>,
     /// The URL of an HTTP proxy on the way to `address`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub proxy: Option<String>,
     /// Join although the objects of this node are lost.
     pub discard: bool,
     /// Bring the objects of this node along.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keep_rules: bool,
     /// Only return the summary.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
 }
 

@@ -1,8 +1,8 @@
 //! Reads and writes the small files in the data directory. Every error names the path.
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
@@ -61,11 +61,17 @@ pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, FileErro
 
 /// Replaces the file atomically and durably.
 pub fn write(path: &Path, content: &[u8]) -> Result<(), FileError> {
+    write_with_mode(path, content, FILE_MODE)
+}
+
+/// The same for a file that is not private. It can also replace a program that runs.
+pub fn write_with_mode(path: &Path, content: &[u8], mode: u32) -> Result<(), FileError> {
     let temporary = path.with_extension("new");
     // A temporary file that a crash has left behind may have another mode.
     remove(&temporary)?;
     let write = || -> io::Result<()> {
         let mut file = OpenOptions::new().write(true).create_new(true).mode(FILE_MODE).open(&temporary)?;
+        file.set_permissions(Permissions::from_mode(mode))?;
         file.write_all(content)?;
         file.sync_all()?;
         fs::rename(&temporary, path)

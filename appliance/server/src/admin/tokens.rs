@@ -48,35 +48,20 @@ const ROLE: &str = "node";
 
 /// Converts a record to its form in the API, which omits the hash.
 pub(crate) fn info(token: TokenRecord) -> TokenInfo {
-    let TokenRecord {
-        id,
-        role,
-        uses_left,
-        used_by,
-        created_by,
-        description,
-        restricted,
-        node_name,
-        labels,
-        protect,
-        ephemeral_seconds,
-        ..
-    } = token;
-    let (created, expires) = (rfc3339(token.created), rfc3339(token.expires));
     TokenInfo {
-        id,
-        role,
-        created,
-        expires,
-        uses_left,
-        used_by,
-        created_by,
-        description,
-        restricted,
-        node_name,
-        labels,
-        protect,
-        ephemeral_seconds,
+        created: rfc3339(token.created),
+        expires: rfc3339(token.expires),
+        id: token.id,
+        role: token.role,
+        uses_left: token.uses_left,
+        used_by: token.used_by,
+        created_by: token.created_by,
+        description: token.description,
+        restricted: token.restricted,
+        node_name: token.node_name,
+        labels: token.labels,
+        protect: token.protect,
+        ephemeral_seconds: token.ephemeral_seconds,
     }
 }
 

@@ -139,9 +139,6 @@ pub struct FailsafePort {
     /// The policy that opens it for all clients in spite of `net` and `interface`.
     #[serde(rename = "openedBy", skip_serializing_if = "Option::is_none")]
     pub opened_by: Option<String>,
-    /// The command that has written this policy, without its comment.
-    #[serde(rename = "openedByTitle", skip_serializing_if = "Option::is_none")]
-    pub opened_by_title: Option<String>,
     /// Those of its connections that another program drops.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub drops: Vec<RuleDrop>,
@@ -204,7 +201,6 @@ impl<'a> Listing<'a> {
             interface,
             is_absent,
             opened_by: opening.map(|policy| policy.name.clone()),
-            opened_by_title: opening.and_then(|policy| words::title(self.policy.objects().get(policy)?)),
             drops: Vec::new(),
         }
     }

@@ -23,31 +23,22 @@ query!("Exposure", "exposures", ExposureRequest => ExposureStatus, ExposureFlags
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct ExposureRequest {
     /// The names of members. Without any, the responding one.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub hosts: BTreeSet<String>,
     /// All members. The response has rules only if it is about one host.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub all: bool,
     /// Whether the hosts look for their SSH ports.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ssh: bool,
     /// Objects that count as stored.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub objects: Vec<Value>,
     /// Objects that count as deleted.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub delete: Vec<TrialDeletion>,
     /// Whether a response about one host lists its tiers instead of its rules.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub tiers: bool,
     /// Whether a response about one host says who has written each rule, and when it has last matched.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub audit: bool,
     /// The tables of several hosts have only the ports on which programs listen. With this, they also have the rows of this port.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
     /// With this, the response is an [`AddressStatus`].
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<IpAddr>,
     /// The parameters of the URL.
     #[serde(skip)]

@@ -24,19 +24,14 @@ query!("Impact", "impacts", ImpactRequest => ImpactStatus, ImpactFlags);
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct ImpactRequest {
     /// Objects that are created, or that replace the stored ones.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub objects: Vec<Value>,
     /// Objects that are deleted.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub delete: Vec<TrialDeletion>,
     /// Asks only for the [`LoginCheck`], for which no other node is asked.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ssh_only: bool,
     /// Asks only which flows this trial denies.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub trial: Option<String>,
     /// Asks only for the effect that the join of this host has had, as warnings.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub joined: Option<String>,
     /// The parameters of the URL.
     #[serde(skip)]

@@ -14,10 +14,8 @@ pub struct LoginCheck {
     /// The logins that the change denies.
     pub closed_logins: Vec<Login>,
     /// What `ctl` prints before the write. The warnings about the operator come first.
-    #[serde(default)]
     pub warnings: Vec<CommandWarning>,
     /// The addresses in the evaluated packets. The other addresses of a list make no difference to the check.
-    #[serde(default)]
     pub checked_addresses: BTreeSet<IpAddr>,
     /// The result, if the request has `?risk=true`.
     #[serde(skip_serializing_if = "Option::is_none")]

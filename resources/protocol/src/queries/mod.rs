@@ -1,7 +1,8 @@
 //! The queries below `/apis/appliance/`. Each module declares the request, the flags and the response of its kinds.
 //!
 //! A client creates an object whose `spec` is the request. The node stores nothing, and returns the object with the response as its
-//! `status`. An older node refuses the fields that it does not know, so a request omits each new field that has its default value.
+//! `status`. A node refuses the fields that it does not know, so a request omits a field that the last release lacks, if it has its default
+//! value.
 
 pub mod exposure;
 pub mod identity;

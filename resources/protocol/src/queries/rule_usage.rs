@@ -16,18 +16,14 @@ query!("RuleUsage", "ruleusages", RuleUsageRequest => RuleUsageStatus<Value>);
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct RuleUsageRequest {
     /// Only the policies with this text in the name, the tier, the selector, the command or the comment, or with this port.
-    #[serde(skip_serializing_if = "String::is_empty")]
     pub text: String,
     /// Only the policies with a rule that has not matched for this time.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub unused_seconds: Option<u32>,
     /// Only the staged policies.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub only_staged: bool,
     /// The number of policies before this page.
     pub offset: usize,
     /// The maximum number of policies on this page.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<usize>,
 }
 

@@ -16,7 +16,6 @@ query!("Traffic", "traffics", TrafficRequest => TrafficStatus, TrafficFlags);
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct TrafficRequest {
     /// The names of members. Without any, all.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub hosts: BTreeSet<String>,
     /// The wanted flows.
     pub filter: Filter,
@@ -64,7 +63,6 @@ pub struct SuggestionRequest {
     /// Only the flows that were seen within this time.
     pub seconds: u32,
     /// Whether hosts whose outgoing connections are open get rules for them too.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub outgoing: bool,
     /// The parameters of the URL.
     #[serde(skip)]
