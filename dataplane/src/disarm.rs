@@ -18,9 +18,6 @@ pub enum DisarmError {
     /// There is no table, or it is dormant.
     #[error("nothing is enforced on this host: there is no active table inet {0}")]
     NotEnforcing(String),
-    /// The table lacks the set.
-    #[error("table inet {0} has no set {DISARMED}; start the node, or delete the table")]
-    NoSet(String),
     /// The kernel refuses the change.
     #[error("cannot change the firewall by netlink: {0}")]
     Netlink(#[from] io::Error),
@@ -61,7 +58,7 @@ impl Firewall {
     fn fill(&self, members: &[Element], timeout: Duration) -> Result<(), DisarmError> {
         let filled = self.netlink.fill(&self.table, (DISARMED, SetKind::Families), members, timeout);
         filled.map_err(|error| match error {
-            NetlinkError::Missing(_) => DisarmError::NoSet(self.table.clone()),
+            NetlinkError::Missing(_) => io::Error::other("the table is incomplete; start the node").into(),
             NetlinkError::Refused { error, .. } | NetlinkError::Io(error) => error.into(),
             NetlinkError::Stale => io::Error::from(io::ErrorKind::Interrupted).into(),
         })

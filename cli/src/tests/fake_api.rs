@@ -153,7 +153,7 @@ impl FakeApi {
         let mut state = self.state();
         if body["spec"]["sshOnly"] == true {
             let status = state.findings.map_or_else(
-                || json!({"closedLogins": [], "risk": {"kind": "None"}}),
+                || json!({"closedLogins": [], "warnings": [], "checkedAddresses": [], "risk": {"kind": "None"}}),
                 |find| find(&body["spec"]),
             );
             return Some(reply(StatusCode::CREATED, json!({"status": status}).to_string()));

@@ -14,7 +14,7 @@ fn one_object_cuts_off(spec: &Value) -> Value {
         1 => json!({"kind": "CutsOffOperator", "otherHosts": ["db1"]}),
         _ => json!({"kind": "None"}),
     };
-    json!({"closedLogins": [], "risk": risk})
+    json!({"closedLogins": [], "warnings": [], "checkedAddresses": [], "risk": risk})
 }
 
 /// A node that has the first object of the file, and refuses to create it again.
@@ -46,7 +46,9 @@ fn unreadable_check_is_a_trial_at_a_terminal_and_a_warning_in_a_script() {
 #[test]
 fn risk_of_a_later_version_is_a_trial() {
     let (node, file) = node();
-    node.api.state().findings = Some(|_| json!({"closedLogins": [], "risk": {"kind": "New", "more": 1}}));
+    node.api.state().findings = Some(
+        |_| json!({"closedLogins": [], "warnings": [], "checkedAddresses": [], "risk": {"kind": "New", "more": 1}}),
+    );
 
     assert_eq!(at_terminal(&node, &format!("apply -f {file}"), "\n").status, 3);
 }

@@ -68,7 +68,7 @@ fn answer_decides_about_the_change() {
 fn node_with_findings() -> (TestNode, String) {
     let (node, file) = node();
     node.api.state().findings = Some(|_| {
-        json!({"closedLogins": [], "risk": {"kind": "CutsOffOperator", "otherHosts": []}, "warnings": [
+        json!({"closedLogins": [], "checkedAddresses": [], "risk": {"kind": "CutsOffOperator", "otherHosts": []}, "warnings": [
         {"reason": "CutsOffOperator", "message": "cut off"}, {"reason": "ClosesMore", "message": "more"}]})
     });
     (node, file)

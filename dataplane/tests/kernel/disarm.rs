@@ -129,6 +129,6 @@ fn tables_that_drop_packets_are_named() {
         assert_eq!(found.into_iter().collect::<Vec<_>>(), ["inet closed", "ip drops", "ip6 rejects"]);
 
         namespace.nft(&format!("delete table inet {TABLE}; add table inet {TABLE}"));
-        assert!(matches!(firewall.disarm(LONG), Err(DisarmError::NoSet(_))), "the set is missing");
+        assert!(firewall.disarm(LONG).unwrap_err().to_string().contains("the table is incomplete"));
     });
 }

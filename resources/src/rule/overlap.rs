@@ -236,9 +236,9 @@ impl End<'_> {
             && interface::covers(interfaces, &other.interfaces)
             && nets_contain(&narrow.not_nets, &self.not_nets)
             && ports_contain(&other.not_ports, not_ports)
-            && (!self.selects() || self.selects_like(narrow))
+            && (!self.selects() || self.selects_like(narrow.entity))
             // A port name stands for the ports of the selected endpoints.
-            && (!not_ports.iter().any(Port::is_named) || self.selects_like(narrow))
+            && (!not_ports.iter().any(Port::is_named) || self.selects_like(narrow.entity))
     }
 
     fn overlaps(&self, other: &End<'_>) -> bool {
@@ -264,7 +264,11 @@ impl End<'_> {
         // The addresses that `a` selects are not known. They surely overlap only with the same selectors, or with all addresses.
         let is_unknown = |a: &End<'_>, b: &End<'_>| {
             a.selects()
-                && if b.selects() { !a.selects_like(b) } else { !b.nets.is_empty() && !b.has_all_nets() }
+                && if b.selects() {
+                    !a.selects_like(b.entity)
+                } else {
+                    !b.nets.is_empty() && !b.has_all_nets()
+                }
         };
         lists_overlap(&self.nets, &other.nets, |a, b| a.contains(b) || b.contains(a))
             && interface::overlap(interfaces, &other.entity.interfaces)
@@ -283,27 +287,11 @@ impl End<'_> {
 
     /// Whether the addresses depend on other objects, or on DNS.
     fn selects(&self) -> bool {
-        let EntityRule {
-            nets: _,
-            selector,
-            namespace_selector,
-            services,
-            ports: _,
-            not_nets: _,
-            not_selector,
-            not_ports: _,
-            service_accounts,
-            interfaces: _,
-            domains,
-        } = self.entity;
-        [selector, not_selector, namespace_selector].iter().any(|text| !text.is_empty())
-            || !domains.is_empty()
-            || service_accounts.is_some()
-            || services.is_some()
+        !self.selects_like(&EntityRule::default())
     }
 
     /// Whether both ends have the same selectors, and this end has all DNS names of the other.
-    fn selects_like(&self, other: &End<'_>) -> bool {
+    fn selects_like(&self, b: &EntityRule) -> bool {
         let EntityRule {
             nets: _,
             selector,
@@ -317,7 +305,6 @@ impl End<'_> {
             interfaces: _,
             domains,
         } = self.entity;
-        let b = other.entity;
         (selector, not_selector, namespace_selector, service_accounts, services)
             == (&b.selector, &b.not_selector, &b.namespace_selector, &b.service_accounts, &b.services)
             && domains.is_empty() == b.domains.is_empty()

@@ -22,7 +22,8 @@ fn tokens_are_created_listed_and_revoked() {
     ] {
         assert!(result.status == 0 && result.out.contains(expected), "{result:?}");
     }
-    let wanted = json!({"ttlSeconds": 900, "uses": 2, "role": "node", "description": "rack"});
+    let wanted = json!({"ttlSeconds": 900, "uses": 2, "role": "node", "description": "rack", "restricted": false,
+        "nodeName": null, "labels": {}, "protect": null, "ephemeralSeconds": null});
     assert_eq!(node.sent()[0], ("POST /cluster/tokens".to_string(), wanted));
     let result = node.ctl("token list", "");
     assert!(result.out.contains("0123456789") && result.out.contains("used by n2, n3"), "{result:?}");
@@ -96,7 +97,7 @@ fn unfinished_ca_rotation_is_not_stable() {
 #[test]
 fn kubeconfig_lists_every_server() {
     let node = TestNode::new();
-    let answer = json!({"token": "ab1.x.y", "ca": "CA", "servers": ["https://10.0.0.1:6443", "https://[fd00::2]:6443"],
+    let answer = json!({"id": "x", "token": "ab1.x.y", "ca": "CA", "servers": ["https://10.0.0.1:6443", "https://[fd00::2]:6443"],
                         "expires": "2026-01-02T00:00:00Z"});
     node.answers("POST /cluster/credentials", 201, answer);
     let expected = "\

@@ -144,7 +144,10 @@ fn recovery_asks_for_the_cluster_id_and_prints_the_join_commands() {
                     The token is valid for 24 h. Each host keeps enforcing its last rules meanwhile, also after a \
                     reboot.\nRemove the hosts that are lost: `appliance member list` shows those that have not returned.\n";
     assert_eq!((result.status, result.out.as_str()), (0, expected));
-    assert_eq!(node.sent()[0], ("POST /cluster/recover".to_string(), json!({"cluster": "c1"})));
+    assert_eq!(
+        node.sent()[0],
+        ("POST /cluster/recover".to_string(), json!({"cluster": "c1", "force": false}))
+    );
 }
 
 #[test]

@@ -59,7 +59,7 @@ impl RecordedNode {
     pub(super) fn start(situation: &str) -> RecordedNode {
         let text = fs::read_to_string(file(situation, "json")).unwrap();
         let mut recording: Recording = serde_json::from_str(&text).unwrap();
-        recording.exchanges.iter_mut().for_each(Exchange::omit_defaults);
+        recording.exchanges.iter_mut().for_each(|exchange| omit_defaults(&mut exchange.body));
         let recording = Arc::new(recording);
 
         let folder = tempfile::tempdir().unwrap();
@@ -97,14 +97,12 @@ impl RecordedNode {
     }
 }
 
-impl Exchange {
-    /// Removes the parts of a recorded query that a node would assume anyway. `ctl` must omit them, because older nodes refuse unknown fields.
-    fn omit_defaults(&mut self) {
-        let Some(Value::Object(mut spec)) = self.body.get("spec").cloned() else { return };
+/// Removes the parts of a query that a node would assume anyway.
+fn omit_defaults(body: &mut Value) {
+    let Some(Value::Object(mut spec)) = body.get("spec").cloned() else { return };
 
-        spec.retain(|_, value| ![json!(null), json!(false), json!([])].contains(value));
-        self.body = json!({"spec": spec});
-    }
+    spec.retain(|_, value| ![json!(null), json!(false), json!([]), json!("")].contains(value));
+    *body = json!({"spec": spec});
 }
 
 impl Recording {
@@ -122,7 +120,8 @@ impl Recording {
     ) -> Result<Response<Full<Bytes>>, Infallible> {
         let line = format!("{} {}", request.method(), request.uri());
         let bytes = request.into_body().collect().await.unwrap().to_bytes();
-        let body: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+        let mut body: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+        omit_defaults(&mut body);
 
         let Some(exchange) = self.exchanges.iter().find(|known| known.request == line && known.body == body)
         else {

@@ -27,32 +27,37 @@ pub struct TraceRequest {
     /// The server, with its port or protocol.
     pub to: String,
     /// The interface at which the packet arrives.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interface: Option<String>,
     /// The interface through which the packet leaves.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub out_interface: Option<String>,
     /// A host that forwards the connection.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub via: Option<String>,
     /// The new destination, if a host translates it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dnat: Option<SocketAddr>,
     /// Trace real packets. The response is then a [`LiveTraceStatus`].
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub live: bool,
     /// How long a live trace runs. Without a duration, the first packet ends the trace.
-    #[serde(rename = "for")]
+    #[serde(default, rename = "for", skip_serializing_if = "Option::is_none")]
     pub duration: Option<String>,
     /// The state at this revision.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
     /// The state at this time.
-    #[serde(default, with = "time::serde::rfc3339::option")]
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "time::serde::rfc3339::option")]
     pub time: Option<time::OffsetDateTime>,
     /// Objects that replace the stored ones.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub objects: Vec<Value>,
     /// The state with the open trial.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub trial: bool,
     /// A step for each rule that does not match.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rules: bool,
     /// The parameters of the URL.
     #[serde(skip)]
