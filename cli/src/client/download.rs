@@ -23,7 +23,7 @@ const HASH_BYTES: usize = 32;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Downloaded {
     /// The revision of the snapshot, as the node reported it in a header.
-    pub(crate) revision: String,
+    pub(crate) revision: u64,
     pub(crate) bytes: u64,
 }
 
@@ -31,8 +31,10 @@ impl Client {
     /// Downloads a snapshot into `out`. After an error, the written bytes must not be used.
     pub(crate) async fn download(&self, path: &str, out: &mut dyn Write) -> Result<Downloaded, ClientError> {
         let (response, _sender) = self.open(path).await?;
-        let revision = response.headers().get(REVISION_HEADER).and_then(|value| value.to_str().ok());
-        let revision = revision.unwrap_or("unknown").to_string();
+        let revision =
+            response.headers().get(REVISION_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
+        let revision =
+            revision.ok_or_else(|| ClientError::InvalidResponse("it has no revision".to_owned()))?;
         let activity = self.progress().begin("downloading the snapshot");
         let bytes = copy(response.into_body(), out, &activity).await?;
         Ok(Downloaded { revision, bytes })

@@ -1,6 +1,6 @@
 //! Adds the obstacles of a connection, such as a ban of fail2ban or a missing listener, to the answer of a trace.
 //!
-//! An answer has *notes*, which scripts get and whose text is released, and *remarks*, which are for people. The obstacles that hosts report
+//! An answer has *notes*, which are plain sentences, and *remarks*, which have a kind. The obstacles that hosts report
 //! by themselves are both. Those for which the hosts must be asked are only remarks. A *way* has the first packet of the connection at each
 //! host that it passes, and a connection can have several ways.
 
@@ -30,7 +30,7 @@ impl<'a> Diagnosis<'a> {
         }
     }
 
-    /// Adds the obstacles for which the hosts have answered an inquiry. These are only remarks, so the notes for scripts stay the same.
+    /// Adds the obstacles for which the hosts have answered an inquiry. These are only remarks.
     pub fn add_inquired(&self, question: &Question, ways: &'a [Vec<PacketAt>], answer: &mut Answer) {
         // The packet can end elsewhere if a NAT rule is not known.
         let ways = if answer.is_uncertain { &[] } else { ways };
@@ -249,7 +249,7 @@ impl<'a> Diagnosis<'a> {
     }
 }
 
-/// Whether this cause is among the notes that scripts get. The other causes are only remarks.
+/// Whether this cause is among the notes. The other causes are only remarks.
 fn is_note_for_scripts(cause: &ObstacleCause<'_>) -> bool {
     matches!(cause, ObstacleCause::ChainPolicy(_) | ObstacleCause::SameRule { .. })
 }
