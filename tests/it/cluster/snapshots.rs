@@ -51,7 +51,7 @@ fn first_rules_are_saved_soon_and_the_status_shows_them() {
     let wide = status(&early, "plain", "-o wide");
     let (_, details) = wide.split_once("\n\n").expect("details below the view");
     let names: Vec<&str> = details.lines().filter_map(|line| line.split(':').next()).collect();
-    assert_eq!(names, ["cluster", "revision", "compacted", "applied", "records", "bytes", "chain"]);
+    assert_eq!(names, ["applied", "bytes", "chain", "cluster", "compacted", "records", "revision"]);
 }
 
 #[test]
