@@ -328,7 +328,7 @@ describe('changes on the page', () => {
     const nft = line => execFileSync('ip', ['netns', 'exec', 'web2', 'nft', line]);
     cluster.ctl('allow 9200/tcp --to web2 --wait');
     nft('table inet old { chain input { type filter hook input priority 0; tcp dport 9200 drop; }; }');
-    await eventually('the problem', async () => !(await cluster.reaches('laptop', 'web2', 9200)) && cluster.ctl('trace 10.0.9.7 web2:9200').includes('inet old'));
+    await eventually('the problem', async () => !(await cluster.reaches('laptop', 'web2', 9200)) && cluster.ctl('status web2').includes('another program drops'));
 
     await show(page, 'hosts/web2');
     await tableRow('Who can reach what', /^9200\/tcp .*anyone .*but another program drops/);

@@ -1,6 +1,5 @@
-//! The commands, one file each. A command asks a node through the client, and describes its result as a
-//! [`Printout`](crate::console::printout::Printout), whose form the console chooses. Only a command that talks with a person, such as
-//! the prompt of a trial, looks at the screen itself.
+//! The commands, one file each. A command asks a node through the client, and gives its result to the console, which prints it as a
+//! view or as data. Only a command that talks with a person, such as the prompt of a trial, looks at the screen itself.
 //!
 //! `firewall` has the commands that need no manifest. `create`, `apply`, `replace` and `validate` are in `batch`, which handles each
 //! resource of the input. `trial` tries a change for a limited time. `cluster` and `endpoint` have sub-commands. `past` reads the objects

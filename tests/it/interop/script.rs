@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `0 allow https` | `ctl` runs these arguments, and exits with this status. Text after ` < ` is its input, in which ` ; ` ends a line |
 //! | `> client reaches 172.17.0.2:80` | a machine of the site `reaches` or `misses` a TCP port, or with `/udp` a UDP port |
-//! | `$ ip link add eth1 type dummy` | the host runs a shell command, which must print nothing |
+//! | `$ ip link add eth1 type dummy` | the host runs a shell command in the folder of `ctl`, which must print nothing |
 //! | `0/1 …`, `> client reaches/misses …` | a break: the result of the release, and that of this version. `0/0` says that the JSON differs |
 
 use std::path::Path;
@@ -117,7 +117,10 @@ impl<'a> Step<'a> {
     fn perform(&self, site: &Site, expected: &str) -> Outcome {
         let host = &site.installation;
         let result = match &self.action {
-            Action::Shell(command) => host.host.namespace.shell(command),
+            Action::Shell(command) => {
+                let folder = host.node.data_dir().with_file_name("");
+                host.host.namespace.shell(&format!("cd {} && {command}", folder.display()))
+            }
             Action::Connect { client, server } => {
                 let is_answered = site.connect(client, server, expected == "reaches");
                 if is_answered { "reaches" } else { "misses" }.to_owned()
