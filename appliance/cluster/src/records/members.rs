@@ -41,7 +41,7 @@ pub struct MemberRecord {
     /// SHA-256 of the authority that issued its certificate. A rotation waits until all members use the new one.
     #[serde(default)]
     pub issuer: String,
-    /// The feature level that it supports. Read it with [`MemberRecord::supported_level`].
+    /// The feature level that it supports.
     #[serde(default)]
     pub feature_level: u32,
     /// An operator has demoted it: it is not promoted automatically.
