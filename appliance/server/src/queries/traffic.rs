@@ -287,8 +287,9 @@ pub(super) async fn ask(
 ) -> BTreeMap<String, TrafficReply> {
     let cluster = api.cluster();
     let own = nodes.take(&cluster.node_name);
-    let own = async { Some((own?, api.options.traffic.answer(subject.clone()).await)) };
-    let question = Question::Traffic(TrafficQuestion { nodes: nodes.clone(), subject: subject.clone() });
+    let reply = api.options.traffic.answer(subject.clone());
+    let own = async { Some((own?, reply.await)) };
+    let question = Question::Traffic(TrafficQuestion { nodes: nodes.clone(), subject });
     let not_asked = if cluster.restricted {
         Some("was not asked, because this host is restricted")
     } else if question.encode().len() > QUESTION_BYTES_MAX {

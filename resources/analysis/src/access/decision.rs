@@ -140,7 +140,7 @@ pub struct DecidingRule {
     /// Its number in a policy from YAML, from 1. The rules of one command count as one, and have none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub number: Option<usize>,
-    /// The command that has written it, without its comment.
+    /// The command that has written it, without its comment. A very long one is cut, and ends with `…`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub title: Option<String>,
     /// The comment of the command.

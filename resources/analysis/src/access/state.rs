@@ -24,6 +24,9 @@ use crate::evaluator::{Evaluator, Explanation, OwnTranslation, Reason, RuleResul
 use crate::tracer::PreparedPolicy;
 use crate::words::Author;
 
+/// Upper limit for the title of a rule. Each cell has a copy, and a command can list 10,000 networks.
+const TITLE_CHARS_MAX: usize = 1_000;
+
 /// One host in one state of the policy.
 pub(crate) struct State<'a> {
     pub(crate) policy: &'a PreparedPolicy,
@@ -289,7 +292,7 @@ impl<'a> State<'a> {
     fn deciding_rule(&self, key: &ResourceKey, rule: RuleResult) -> DecidingRule {
         let object = self.policy.object(key);
         let policy = key.into();
-        let title = self.policy.objects().title(key).map(str::to_owned);
+        let title = self.policy.objects().title(key).map(shortened);
         let has_number = title.is_none() && Author::of(&policy) != Author::Protect;
 
         DecidingRule {
@@ -345,4 +348,9 @@ impl<'a> State<'a> {
             Reason::Rule | Reason::Established | Reason::OverLimit => Cause::Other,
         }
     }
+}
+
+fn shortened(title: &str) -> String {
+    let end = title.char_indices().nth(TITLE_CHARS_MAX);
+    end.map_or_else(|| title.to_owned(), |(end, _)| format!("{}…", &title[..end]))
 }
