@@ -287,8 +287,6 @@ pub(super) async fn ask(
 ) -> BTreeMap<String, TrafficReply> {
     let cluster = api.cluster();
     let own = nodes.take(&cluster.node_name);
-    let reply = api.options.traffic.answer(subject.clone());
-    let own = async { Some((own?, reply.await)) };
     let question = Question::Traffic(TrafficQuestion { nodes: nodes.clone(), subject });
     let not_asked = if cluster.restricted {
         Some("was not asked, because this host is restricted")
@@ -297,16 +295,20 @@ pub(super) async fn ask(
     } else {
         None
     };
-    let others = async {
-        if nodes.is_empty() || not_asked.is_some() {
-            return BTreeMap::new();
-        }
-        AskNodes { question, nodes: nodes.clone(), time_limit: TIME_LIMIT }
-            .send(cluster)
-            .await
-            .unwrap_or_default()
+
+    // A question can be large, so it is copied only if it is sent.
+    let sent = (!nodes.is_empty() && not_asked.is_none()).then(|| question.clone());
+    let own = async {
+        let Question::Traffic(TrafficQuestion { subject, .. }) = question else { return None };
+        Some((own?, api.options.traffic.answer(subject).await))
     };
-    let (own, mut replies) = tokio::join!(own, others);
+    let others = async {
+        let request = AskNodes { question: sent?, nodes: nodes.clone(), time_limit: TIME_LIMIT };
+        request.send(cluster).await.ok()
+    };
+    let (own, replies) = tokio::join!(own, others);
+    let mut replies = replies.unwrap_or_default();
+
     let reason = not_asked.unwrap_or("does not answer");
     for node in nodes {
         replies.entry(node).or_insert_with(|| TrafficReply::Problem(reason.to_owned()));

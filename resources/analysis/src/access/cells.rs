@@ -47,19 +47,18 @@ pub(super) struct Cell<T> {
     pub(super) result: T,
 }
 
+/// The peers of some cells, by their link, their source ports and their result. Equal results are stored only once.
+pub(super) type CellPeers<T> = BTreeMap<(usize, Ranges, T), Vec<Ranges>>;
+
 impl<T: Ord> PortCells<T> {
     /// The same cells with other results.
     pub(super) fn map<U: Ord>(&self, change: impl Fn(&T) -> U) -> PortCells<U> {
-        let cell = |cell: &Cell<T>| Cell {
-            peers: cell.peers.clone(),
-            link: cell.link,
-            source_ports: cell.source_ports.clone(),
-            result: change(&cell.result),
-        };
-        let places = self.places.iter().map(|place| Place {
-            at: place.at.clone(),
-            out_on: place.out_on,
-            cells: Cell::joined(place.cells.iter().map(cell).collect()),
+        let places = self.places.iter().map(|place| {
+            let mut cells = CellPeers::new();
+            for Cell { peers, link, source_ports, result } in &place.cells {
+                cells.entry((*link, source_ports.clone(), change(result))).or_default().push(peers.clone());
+            }
+            Place { at: place.at.clone(), out_on: place.out_on, cells: Cell::joined(cells) }
         });
 
         PortCells {
@@ -131,12 +130,7 @@ impl<T: Ord> Place<T> {
 
 impl<T: Ord> Cell<T> {
     /// Joins the cells that differ only in their peers, and sorts them by their link.
-    pub(super) fn joined(cells: Vec<Cell<T>>) -> Vec<Cell<T>> {
-        let mut peers: BTreeMap<_, Vec<Ranges>> = BTreeMap::new();
-        for cell in cells {
-            peers.entry((cell.link, cell.source_ports, cell.result)).or_default().push(cell.peers);
-        }
-
+    pub(super) fn joined(peers: CellPeers<T>) -> Vec<Cell<T>> {
         let cells = peers.into_iter().map(|((link, source_ports, result), peers)| Cell {
             peers: Ranges::union(&peers),
             link,

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use appliance_resources::address::Family;
 use appliance_resources::packet::TransportMessage;
 
-use super::cells::{Cell, Place};
+use super::cells::{Cell, CellPeers, Place};
 use super::conditions::{Condition, DESTINATION, SOURCE};
 use super::row::Way;
 use super::space::{PACKET_WORK, Part, Space};
@@ -90,7 +90,7 @@ impl<'a> Walk<'a> {
     fn cells<V: Visitor>(&self, place: End, conditions: &[&Condition], visitor: &V) -> Vec<Cell<V::Result>> {
         let by_source_port = self.space.by_source_port(self.number, self.family, conditions);
 
-        let mut cells = Vec::new();
+        let mut cells = CellPeers::new();
         for (message, (source_ports, conditions)) in by_source_port {
             for part in self.space.by_address(self.peer_end(), self.family, &conditions) {
                 for (peer, link) in
@@ -100,8 +100,7 @@ impl<'a> Walk<'a> {
                         return Vec::new();
                     }
                     if let Some(result) = visitor.result(&part.1, Example { message, peer, link, place }) {
-                        let source_ports = source_ports.clone();
-                        cells.push(Cell { peers: part.0.clone(), link, source_ports, result });
+                        cells.entry((link, source_ports.clone(), result)).or_default().push(part.0.clone());
                     }
                 }
             }

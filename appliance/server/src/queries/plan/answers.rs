@@ -44,13 +44,13 @@ impl AskedHosts {
         let down = enforcement::silent_hosts(api.cluster())?;
         let hosts = &self.for_traffic - &down;
 
-        let objects = change.objects();
-        let delete = change.deletions();
-        let pending = PendingChange::Objects { objects: objects.clone(), delete: delete.clone() };
+        // Large objects take much memory as JSON, so the second copy is made only after the first one has been used.
+        let preview = Purpose::Preview { objects: change.objects(), delete: change.deletions() };
+        let pending = || PendingChange::Objects { objects: change.objects(), delete: change.deletions() };
         let nodes = &self.for_plan - &down;
         let (connections, flows, services) = tokio::join!(
-            connections::ask(api, call, hosts.clone(), revision, Purpose::Preview { objects, delete }),
-            traffic::stopped(api, hosts, pending, revision),
+            connections::ask(api, call, hosts.clone(), revision, preview),
+            async { traffic::stopped(api, hosts.clone(), pending(), revision).await },
             host_services::ask(
                 api,
                 ServicesQuestion { nodes, inventory: true, revision, ..Default::default() }
