@@ -250,6 +250,10 @@ fn guests_of_an_older_protection_are_a_finding_until_the_next_protect() {
     eventually_true("the guest to pass", || packets::tcp(&guest, ip("10.0.1.1"), 7001));
     assert_has(&status(node), &["h1 is NOT fully protected", "7001/tcp (published) anyone on virbr0"]);
 
+    // The node records a connection a moment after its packets.
+    let dry_run = || ctl(node, &format!("{PROTECT} --dry-run")).out;
+    eventually("the guest's connection in the plan", dry_run, |plan| plan.contains("for its users"));
+
     let preview = change(node, PROTECT);
     assert_has(&preview, &["- 7001/tcp (published) anyone on virbr0 nobody"]);
     assert_has(&preview, &["out on docker0 anyone on docker0, virbr0 anyone on docker0"]);
