@@ -26,7 +26,7 @@ impl<'a> Diagnosis<'a> {
     /// Adds what the hosts have reported by themselves. `ways` are those of the question.
     pub fn add_reported(&self, ways: &'a [Vec<PacketAt>], answer: &mut Answer) {
         if answer.verdict == Some(Verdict::Allow) {
-            self.add_obstacles(ways, answer, is_note_for_scripts);
+            self.add_obstacles(ways, answer, is_note);
         }
     }
 
@@ -37,7 +37,7 @@ impl<'a> Diagnosis<'a> {
 
         match answer.verdict {
             Some(Verdict::Allow) => {
-                self.add_obstacles(ways, answer, |cause| !is_note_for_scripts(cause));
+                self.add_obstacles(ways, answer, |cause| !is_note(cause));
                 for text in ways.iter().flatten().filter_map(|at| self.limit(at)) {
                     remark(answer, NoteKind::Other, text);
                 }
@@ -93,7 +93,7 @@ impl<'a> Diagnosis<'a> {
                     answer.remarks.retain(|remark| remark.kind != NoteKind::OnlyOwnRules);
                 }
 
-                if !is_note_for_scripts(&obstacle.cause) {
+                if !is_note(&obstacle.cause) {
                     remark(answer, kind, note.to_string());
                 } else if !answer.notes.contains(&note.to_string()) {
                     answer.note(kind, note);
@@ -116,7 +116,7 @@ impl<'a> Diagnosis<'a> {
         } else {
             format!(" from {} to {}", packet.source.ip(), packet.destination.ip())
         };
-        let kind = if is_note_for_scripts(cause) { NoteKind::ForeignDrop } else { NoteKind::Obstacle };
+        let kind = if is_note(cause) { NoteKind::ForeignDrop } else { NoteKind::Obstacle };
         let mut notes = vec![(kind, format!("{host} allows the connection{way}, but {cause}").into())];
 
         if matches!(cause, ObstacleCause::SameRule { .. }) {
@@ -250,7 +250,7 @@ impl<'a> Diagnosis<'a> {
 }
 
 /// Whether this cause is among the notes. The other causes are only remarks.
-fn is_note_for_scripts(cause: &ObstacleCause<'_>) -> bool {
+fn is_note(cause: &ObstacleCause<'_>) -> bool {
     matches!(cause, ObstacleCause::ChainPolicy(_) | ObstacleCause::SameRule { .. })
 }
 
